@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/storetest"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
@@ -32,7 +33,7 @@ type world struct {
 	t     testing.TB
 	api   *API
 	h     http.Handler
-	now   time.Time
+	clock *storetest.Clock
 	path  string // file of the store
 	store *bolt.Store
 	creds map[string]string // bearer value by kind of principal
@@ -43,14 +44,14 @@ type world struct {
 
 func newWorld(t testing.TB, policy machine.Policy) *world {
 	t.Helper()
-	w := &world{t: t, now: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), creds: map[string]string{"nobody": ""}, path: filepath.Join(t.TempDir(), "db")}
+	w := &world{t: t, clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)), creds: map[string]string{"nobody": ""}, path: filepath.Join(t.TempDir(), "db")}
 	w.start(policy)
 	st := w.store
 	for _, person := range []string{"owner", "member"} { // in this order, because a golden file contains the audit log
 		role := map[string]string{"owner": wire.RoleOwner, "member": wire.RoleMember}[person]
 		inv, sess := secret.New("fi_"), secret.New("fs_")
-		must(t, st.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: person, Role: role, At: w.now, ExpiresAt: w.now.Add(time.Hour)}))
-		_, err := st.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: w.now, ExpiresAt: w.now.Add(sessionLife)})
+		must(t, st.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: person, Role: role, At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}))
+		_, err := st.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(sessionLife)})
 		must(t, err)
 		w.creds[person] = sess.Reveal()
 	}
@@ -60,7 +61,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			scopes = []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeOrder, wire.ScopeLogs}
 		}
 		tok := secret.New("ft_")
-		must(t, st.CreateToken(t.Context(), store.Token{Name: sc, Owner: "owner", Scopes: scopes, CreatedAt: w.now, ExpiresAt: w.now.Add(time.Hour)}, tok.Digest(), machine.By{Actor: "person:owner"}))
+		must(t, st.CreateToken(t.Context(), store.Token{Name: sc, Owner: "owner", Scopes: scopes, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}, tok.Digest(), machine.By{Actor: "person:owner"}))
 		w.creds["token:"+sc] = tok.Reveal()
 	}
 	w.id, w.key = w.admit("owner")
@@ -71,12 +72,11 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 
 // start opens the store and creates the API.
 func (w *world) start(policy machine.Policy) {
-	clock := func() time.Time { return w.now }
-	st, err := bolt.Open(w.path, bolt.Options{Create: true, Now: clock})
+	st, err := bolt.Open(w.path, bolt.Options{Create: true, Now: w.clock.Now})
 	must(w.t, err)
 	w.t.Cleanup(func() { st.Close() })
 	w.store = st
-	w.api = New(Config{Store: st, URL: "https://plane.example", Policy: policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: clock,
+	w.api = New(Config{Store: st, URL: "https://plane.example", Policy: policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now,
 		Certificates: anAuthority(w.t), MTLSURL: "https://plane.example:9443"})
 	w.h = w.api.Handler()
 }
@@ -92,7 +92,7 @@ func must(t testing.TB, err error) {
 func (w *world) loginAs(person string) {
 	w.t.Helper()
 	sess := secret.New("fs_")
-	_, err := w.store.Login(w.t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Session: sess.Digest(), At: w.now, ExpiresAt: w.now.Add(sessionLife)})
+	_, err := w.store.Login(w.t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Session: sess.Digest(), At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(sessionLife)})
 	must(w.t, err)
 	w.creds[person] = sess.Reveal()
 }
@@ -100,7 +100,7 @@ func (w *world) loginAs(person string) {
 func (w *world) admit(person string) (string, secret.Text) {
 	w.t.Helper()
 	k := secret.New("fm_")
-	a, err := w.store.Admit(w.t.Context(), machine.Admission{By: machine.By{Actor: "person:" + person, Person: person}, Installation: secret.New("").Digest(), Credential: k.Digest()}, w.now)
+	a, err := w.store.Admit(w.t.Context(), machine.Admission{By: machine.By{Actor: "person:" + person, Person: person}, Installation: secret.New("").Digest(), Credential: k.Digest()}, w.clock.Now())
 	must(w.t, err)
 	return a.Row.ID, k
 }
@@ -433,7 +433,7 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 		// The encoder writes the time without trailing zeros, so do not compare the times.
 		delete(x.(map[string]any), "plane_time")
 		delete(y.(map[string]any), "plane_time")
-		if !reflect.DeepEqual(x, y) || !a.PlaneTime.Equal(w.now) {
+		if !reflect.DeepEqual(x, y) || !a.PlaneTime.Equal(w.clock.Now()) {
 			t.Errorf("\n%s\n%s", rec.Body, want)
 		}
 	}
@@ -443,7 +443,7 @@ func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	w.check(w.id, w.key, "instance=a; seq=1", `{"boot":"b","name":"web-1.example","version":"1.4.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","detail":"sessions end at logout","remedy":"loginctl enable-linger"},{"code":"clock_skew","severity":"warn"}]}}`)
 	w.do("POST", wire.PathMachines+"/"+w.id+"/labels", w.creds["owner"], `{"set":{"env":"prod"}}`)
-	w.now = w.now.Add(4200 * time.Millisecond)
+	w.clock.Advance(4200 * time.Millisecond)
 	gone, k := w.admit("owner")
 	w.check(gone, k, "instance=a; seq=1", "{}")
 	w.do("DELETE", wire.PathMachines+"/"+gone, w.creds["owner"], "")

@@ -192,7 +192,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 	if !reflect.DeepEqual(before, w.row(w.id)) || !reflect.DeepEqual(mine, w.row(w.mine)) {
 		t.Errorf("\n%+v\n%+v", before, w.row(w.id))
 	}
-	people, waiting, err := w.store.Persons(t.Context(), w.now)
+	people, waiting, err := w.store.Persons(t.Context(), w.clock.Now())
 	if err != nil || len(people) != 2 || len(waiting) != 0 {
 		t.Errorf("%+v %+v %v", people, waiting, err)
 	}

@@ -35,7 +35,7 @@ func TestAuditLogIsSentInPieces(t *testing.T) {
 		for k := range machine.MaxLabels - 1 {
 			labels.Set[strings.Repeat("k", 50)+strconv.Itoa(k)] = strings.Repeat("v", 50) + strconv.Itoa(i)
 		}
-		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.now, Label: labels})
+		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Label: labels})
 		must(t, err)
 	}
 	all, err := w.store.Audit(t.Context(), store.AuditFilter{})

@@ -54,7 +54,7 @@ func (w *world) deadCodes() map[string]waiting {
 	w.t.Helper()
 	out := map[string]waiting{}
 	expired := w.enroll(secret.New(""), aReport)
-	w.now = w.now.Add(enroll.Life)
+	w.clock.Advance(enroll.Life)
 	used, refused, replaced := w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["owner"], used.code); rec.Code != http.StatusOK {
 		w.t.Fatal(rec.Code, rec.Body)
@@ -115,8 +115,8 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 	took := map[string][]time.Duration{}
 	for i := range 60 {
 		if i%(enroll.MaxWrong/len(dead)) == 0 {
-			w.now = w.now.Add(enroll.Window)
-			must(t, w.store.Logout(t.Context(), secret.Of(w.creds["member"]).Digest(), w.now))
+			w.clock.Advance(enroll.Window)
+			must(t, w.store.Logout(t.Context(), secret.Of(w.creds["member"]).Digest(), w.clock.Now()))
 			w.loginAs("member")
 		}
 		for name, m := range dead {
@@ -174,7 +174,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 	w.api.RequireTouch = true
 	key := newSK(t, "ed25519", 1)
 	w.giveKey("member", key)
-	w.now = w.now.Add(vouch.Youth)
+	w.clock.Advance(vouch.Youth)
 	m := w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden || !strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
 		t.Fatal(rec.Code, rec.Body)
@@ -207,7 +207,7 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 		for range enroll.MaxPending / 2 {
 			w.enroll(secret.New(""), aReport)
 		}
-		w.now = w.now.Add(enroll.PollEvery)
+		w.clock.Advance(enroll.PollEvery)
 		if rec := w.do("POST", wire.PathEnrollPoll, early.poll.Reveal(), ""); rec.Code != http.StatusOK {
 			t.Fatalf("the flood removed a machine that polls: %d %s", rec.Code, rec.Body)
 		}

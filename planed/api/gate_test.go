@@ -54,12 +54,11 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	file := filepath.Join(t.TempDir(), "gate")
 	must(t, gate.Make(file, 1))
 	g := gate.New(file, "")
-	clock := func() time.Time { return w.now }
-	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat(), Log: hclog.NewNullLogger(), Now: clock,
+	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat(), Log: hclog.NewNullLogger(), Now: w.clock.Now,
 		Material: gate.Material{Gate: g, Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))
-	w.api = New(Config{Gate: g, Store: w.store, URL: "https://plane.example", Policy: w.api.Policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: clock})
+	w.api = New(Config{Gate: g, Store: w.store, URL: "https://plane.example", Policy: w.api.Policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now})
 	w.api.Rotate(e)
 	w.h = w.api.Handler()
 	return w, e, valueIn(t, file)
@@ -123,7 +122,7 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 	if rec := w.do("GET", wire.PathMachines, w.creds["owner"], ""); json.Unmarshal(rec.Body.Bytes(), &list) != nil || list.GateRefused == nil || list.GateRefused.Requests < 10 {
 		t.Errorf("the list says %+v", list.GateRefused)
 	}
-	if n, since := w.api.Gate.Refused.Now(w.now, time.Minute); n < 10 || since.IsZero() {
+	if n, since := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n < 10 || since.IsZero() {
 		t.Errorf("%d refusals were counted, since %v", n, since)
 	}
 }
@@ -211,7 +210,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	// Unknown callers use the old token at two paths.
 	w.through(old, "", "1")
 	w.do("POST", wire.PathEnroll, "", "{}", wire.HeaderGate, old)
-	w.now = w.now.Add(10 * time.Minute)
+	w.clock.Advance(10 * time.Minute)
 	w.through(old, "x", "1")
 	e.Pass(t.Context())
 	doc = w.status()
@@ -226,7 +225,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	}
 	for range 3 { // the unknown caller continues to use the old token
 		e.Pass(t.Context())
-		w.now = w.now.Add(time.Minute)
+		w.clock.Advance(time.Minute)
 		w.through(old, "x", "1")
 	}
 	if e.Pass(t.Context()); w.status().Step != wire.StepProve {
@@ -323,7 +322,7 @@ func TestPresentReportsOnlyGateRefusals(t *testing.T) { // R26
 	if refused, err := Present(t.Context(), w.h, "wrong", ""); !refused || err != nil {
 		t.Errorf("%v, %v", refused, err)
 	}
-	if n, _ := w.api.Gate.Refused.Now(w.now, time.Minute); n != 0 {
+	if n, _ := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n != 0 {
 		t.Errorf("%d of the plane's own tries were counted", n)
 	}
 	for _, status := range []int{http.StatusServiceUnavailable, http.StatusOK, http.StatusInternalServerError} {

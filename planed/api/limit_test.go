@@ -56,15 +56,15 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 				t.Fatalf("status %d", status)
 			}
 		}
-		w.now = w.now.Add(time.Second)
+		w.clock.Advance(time.Second)
 	}
 	last, err := w.store.AuditHead(t.Context())
 	must(t, err)
 	if n := last.Seq - first.Seq; limited == 0 || n > 300 {
 		t.Errorf("%d audit entries in an hour, %d requests were refused", n, limited)
 	}
-	if row, err := w.store.Machine(t.Context(), w.id); err != nil || w.now.Sub(row.LastCheck) > time.Minute {
-		t.Errorf("the last check was at %s, now it is %s: %v", row.LastCheck, w.now, err)
+	if row, err := w.store.Machine(t.Context(), w.id); err != nil || w.clock.Now().Sub(row.LastCheck) > time.Minute {
+		t.Errorf("the last check was at %s, now it is %s: %v", row.LastCheck, w.clock.Now(), err)
 	}
 	if rec := w.do("POST", wire.PathCheck, w.mine+".x", "", wire.HeaderCheck, "instance=a; seq=1"); rec.Code != http.StatusUnauthorized {
 		t.Errorf("a stranger gets %d", rec.Code)

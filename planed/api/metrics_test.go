@@ -31,7 +31,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	w.check(w.id, w.key, mark, `{}`)                                                     // revoked
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")                        // deleted
 	w.do("GET", wire.PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb", w.creds["owner"], "") // not_found
-	w.now = w.now.Add(vouch.Recent)
+	w.clock.Advance(vouch.Recent)
 	w.do("POST", wire.PathPersons, w.creds["owner"], `{"name":"mo","role":"member"}`) // refused with the code signature_required
 	out := w.metrics()
 	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(codes) {
@@ -48,7 +48,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 func TestClockSkewIsMeasuredForAcceptedChecks(t *testing.T) { // R18, R27
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	at := func(off time.Duration) string {
-		return wire.CheckHeader{Instance: "a", Seq: 1, Clock: w.now.Add(off)}.String()
+		return wire.CheckHeader{Instance: "a", Seq: 1, Clock: w.clock.Now().Add(off)}.String()
 	}
 	for _, off := range []time.Duration{0, 10 * time.Minute, -10 * time.Minute, 24 * time.Hour, -24 * time.Hour, 87600 * time.Hour, -87600 * time.Hour} {
 		if rec := w.check(w.id, w.key, at(off), `{}`); rec.Code != http.StatusOK {

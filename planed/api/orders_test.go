@@ -51,7 +51,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	if announced() {
 		t.Error("a check announces an order before there is one")
 	}
-	sub := submission(w.id, "one", w.now.Add(time.Hour))
+	sub := submission(w.id, "one", w.clock.Now().Add(time.Hour))
 	var o wire.OrderRecord
 	for range 2 { // the first answer was lost, so the request is repeated
 		if code := w.as("member", "POST", wire.PathOrders, sub, &o); code != http.StatusOK || o.State != wire.OrderWaiting || o.Submitter != "member" {
@@ -93,7 +93,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	if l := report(wire.OrderReport{State: wire.OrderRunning}); l.LeaseS <= 0 {
 		t.Error(l)
 	}
-	w.now = w.now.Add(order.Lease + time.Second)
+	w.clock.Advance(order.Lease + time.Second)
 	if w.as("member", "GET", path, nil, &o); o.State != wire.OrderRunning || !o.Silent || o.StartedAt == nil {
 		t.Errorf("%+v", o)
 	}
@@ -122,7 +122,7 @@ func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	refused := ""
 	for i := 0; refused == "" && i < 1000; i++ {
-		b, err := json.Marshal(submission(w.id, "night-"+strconv.Itoa(i), w.now.Add(time.Hour)))
+		b, err := json.Marshal(submission(w.id, "night-"+strconv.Itoa(i), w.clock.Now().Add(time.Hour)))
 		must(t, err)
 		if rec := w.do("POST", wire.PathOrders, w.creds["member"], string(b)); rec.Code != http.StatusOK {
 			refused = strconv.Itoa(rec.Code) + rec.Body.String()
@@ -133,10 +133,10 @@ func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
 			t.Errorf("the refusal does not contain %q: %s", words, refused)
 		}
 	}
-	if code := w.as("member", "POST", wire.PathOrders, submission(w.mine, "a", w.now.Add(time.Hour)), nil); code != http.StatusOK {
+	if code := w.as("member", "POST", wire.PathOrders, submission(w.mine, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
 		t.Errorf("another machine: %d", code)
 	}
-	if code := w.as("owner", "POST", wire.PathOrders, submission(w.id, "a", w.now.Add(time.Hour)), nil); code != http.StatusOK {
+	if code := w.as("owner", "POST", wire.PathOrders, submission(w.id, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
 		t.Errorf("another person: %d", code)
 	}
 }
@@ -144,7 +144,7 @@ func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
 func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	key := "SHA256:" + base64.RawStdEncoding.EncodeToString(make([]byte, 32))
-	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:test", Owner: true}, At: w.now, Name: "member", AddKey: &store.Key{Fingerprint: key, Key: "k"}})
+	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:test", Owner: true}, At: w.clock.Now(), Name: "member", AddKey: &store.Key{Fingerprint: key, Key: "k"}})
 	must(t, err)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
 		t.Fatal(rec.Code, rec.Body)
@@ -153,7 +153,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 		t.Errorf("the plane stored the signers %q", got)
 	}
 	for range 2 {
-		if code := w.as("member", "POST", wire.PathOrders, submission(w.id, "a", w.now.Add(time.Hour)), nil); code != http.StatusOK {
+		if code := w.as("member", "POST", wire.PathOrders, submission(w.id, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
 			t.Fatal(code)
 		}
 	}
@@ -173,7 +173,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
 	_, err := w.store.Check(t.Context(), store.Check{Machine: w.id, Check: machine.Check{Presented: machine.Bearer(w.key.Digest()),
-		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.now}, // an older planed computes the digest without bodyFormat
+		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
 		}})

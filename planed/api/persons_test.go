@@ -109,7 +109,7 @@ func (w *world) touch(k ssh.Signer, namespace string, msg func(nonce string) []b
 
 func (w *world) giveKey(person string, k ssh.Signer) {
 	w.t.Helper()
-	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{By: machine.By{Actor: "person:owner", Person: "owner", Owner: true}, At: w.now, Name: person,
+	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{By: machine.By{Actor: "person:owner", Person: "owner", Owner: true}, At: w.clock.Now(), Name: person,
 		AddKey: &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)}})
 	must(w.t, err)
 }
@@ -129,7 +129,7 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 			w.giveKey("owner", k)
 		}
 		w.giveKey("member", others)
-		w.now = w.now.Add(vouch.Youth)
+		w.clock.Advance(vouch.Youth)
 		inst, cred := secret.New("").Digest().Hex(), secret.New("fm_").Digest().Hex()
 		subject := func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(inst, cred)) }
 		admit := func(touch *wire.Touch) (int, string) {

@@ -25,17 +25,17 @@ func TestOutageKeepsPresence(t *testing.T) { // R9, R19
 	}
 	running := `{"lifecycle":{"state":"running"}}`
 	w.check(silent, silentKey, "instance=b; seq=1", running)
-	w.now = w.now.Add(policy.Silence() + time.Second)
+	w.clock.Advance(policy.Silence() + time.Second)
 	w.check(w.id, w.key, "instance=a; seq=1", running)
 	expect("before the outage", w.id, wire.Present, wire.LifecycleRunning)
 	expect("before the outage", silent, wire.Absent, wire.LifecycleUnknown) // R12
 
 	must(t, w.store.Close())
-	w.now = w.now.Add(time.Hour)
+	w.clock.Advance(time.Hour)
 	w.start(policy)
 	expect("after the outage", w.id, wire.Present, wire.LifecycleRunning)
 	expect("after the outage", silent, wire.Absent, wire.LifecycleUnknown)
 
-	w.now = w.now.Add(policy.Silence() + time.Second)
+	w.clock.Advance(policy.Silence() + time.Second)
 	expect("long after the outage", w.id, wire.Absent, wire.LifecycleUnknown)
 }

@@ -78,7 +78,7 @@ func TestLongChangesCountMore(t *testing.T) {
 	used := func(body string) time.Duration {
 		w.api.quota.full = nil
 		w.do("POST", wire.PathMachines+"/"+w.mine+"/labels", w.creds["member"], body)
-		return w.api.quota.full["person member"].Sub(w.now)
+		return w.api.quota.full["person member"].Sub(w.clock.Now())
 	}
 	if short, long := used(`{"set":{"a":"b"}}`), used(`{"set":{"a":"b"}}`+strings.Repeat(" ", 10<<10)); short != time.Second || long != 11*time.Second {
 		t.Errorf("a short change costs %s and a long one %s", short, long)
@@ -142,7 +142,7 @@ func spend(t *testing.T, q *quota, key, person string) {
 
 func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.api.quota.full = map[string]time.Time{accounts(secret.Of(w.creds["member"]).Digest(), store.Principal{})[0].name: w.now.Add(24 * time.Hour)}
+	w.api.quota.full = map[string]time.Time{accounts(secret.Of(w.creds["member"]).Digest(), store.Principal{})[0].name: w.clock.Now().Add(24 * time.Hour)}
 	old := w.creds["member"]
 	path := wire.PathMachines + "/" + w.mine
 	rename := func(who string) int {

@@ -72,7 +72,7 @@ func TestLargeCheckOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
 		t.Fatalf("%d %s", rec.Code, rec.Body)
 	}
-	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.now, Delete: true})
+	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
 	if rec := w.check(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
 		t.Errorf("%d %s", rec.Code, rec.Body)

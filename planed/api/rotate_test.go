@@ -19,7 +19,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	w.check(w.id, w.key, "instance=a; seq=1", `{}`)
 	tok := secret.New("ft_") // valid for longer than this test needs
-	must(t, w.store.CreateToken(t.Context(), store.Token{Name: "rotator", Owner: "owner", Scopes: []string{wire.ScopeRotate}, CreatedAt: w.now, ExpiresAt: w.now.Add(24 * time.Hour)},
+	must(t, w.store.CreateToken(t.Context(), store.Token{Name: "rotator", Owner: "owner", Scopes: []string{wire.ScopeRotate}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(24 * time.Hour)},
 		tok.Digest(), machine.By{Actor: "person:owner"}))
 	ask := func(body string) wire.Machine {
 		t.Helper()
@@ -41,16 +41,16 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 			}
 		}
 	}
-	w.now = w.now.Add(time.Hour)
+	w.clock.Advance(time.Hour)
 	if m := ask(`{"kind":"rotate","older_than_s":3601}`); m.Requests.Rotate != nil {
 		t.Fatal("a recent credential was asked to rotate")
 	}
 	m := ask(`{"kind":"rotate","older_than_s":3600}`)
-	if m.Requests.Rotate == nil || !m.Requests.Rotate.Equal(w.now) {
+	if m.Requests.Rotate == nil || !m.Requests.Rotate.Equal(w.clock.Now()) {
 		t.Fatalf("%+v", m.Requests)
 	}
-	value := w.now.Format(time.RFC3339Nano)
-	w.now = w.now.Add(time.Second)
+	value := w.clock.Now().Format(time.RFC3339Nano)
+	w.clock.Advance(time.Second)
 	if again := ask(`{"kind":"rotate"}`); !again.Requests.Rotate.Equal(m.Requests.Rotate.Time) {
 		t.Fatal("a second request does not join the first")
 	}
@@ -67,12 +67,12 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	}
 	stage()
 	stage() // the machine repeats the request if the answer was lost
-	if r := w.row(w.id); !r.StagedAt.Equal(w.now) {
+	if r := w.row(w.id); !r.StagedAt.Equal(w.clock.Now()) {
 		t.Fatal(r.StagedAt)
 	}
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 0`,
 		`fleet_rotations_pending{state="requested"} 1`, `fleet_rotations_pending{state="staged"} 1`, `fleet_rotations_pending{state="stuck"} 0`)
-	w.now = w.now.Add(time.Hour)
+	w.clock.Advance(time.Hour)
 	w.check(w.id, w.key, "instance=a; seq=3", `{}`)
 	metrics(`fleet_rotations_pending{state="stuck"} 1`)
 
@@ -87,7 +87,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		t.Fatal("a superseded secret:", rec.Code, rec.Body)
 	}
 	show := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
-	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil || m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.now) {
+	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil || m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
 		t.Fatal(show.Body)
 	}
 }

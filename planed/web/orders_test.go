@@ -15,18 +15,18 @@ import (
 func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 	s := newSite(t)
 	inv, sess := secret.New("fi_"), secret.New("fs_")
-	must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: "eve", Role: wire.RoleMember, At: s.now, ExpiresAt: s.now.Add(time.Hour)}))
-	_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:eve", Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.now, ExpiresAt: s.now.Add(time.Hour)})
+	must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: "eve", Role: wire.RoleMember, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
+	_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:eve", Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)})
 	must(t, err)
 	s.by["eve"] = machine.By{Actor: "person:eve", Person: "eve", Session: sess.Digest()}
 	ids := map[string]string{}
 	for _, name := range []string{"laptop", "server"} {
-		m, err := s.store.Admit(t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: name}, s.now)
+		m, err := s.store.Admit(t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: name}, s.clock.Now())
 		must(t, err)
 		ids[name] = m.Row.ID
 		for _, by := range []string{"dana", "eve"} {
-			sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: name + "-of-" + by, ExpiresAt: wire.Time{Time: s.now.Add(time.Hour)}, Sealed: []byte("text")}
-			_, _, err := s.store.SubmitOrder(t.Context(), sub, s.by[by], s.now)
+			sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: name + "-of-" + by, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")}
+			_, _, err := s.store.SubmitOrder(t.Context(), sub, s.by[by], s.clock.Now())
 			must(t, err)
 		}
 	}

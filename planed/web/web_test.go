@@ -25,6 +25,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/storetest"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
@@ -32,7 +33,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 // site serves the pages over a real store and TLS, with two persons.
 type site struct {
 	t     *testing.T
-	now   time.Time
+	clock *storetest.Clock
 	store *bolt.Store
 	pages *Pages
 	srv   *httptest.Server
@@ -48,23 +49,22 @@ func must(t testing.TB, err error) {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	s := &site{t: t, now: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), by: map[string]machine.By{}}
-	clock := func() time.Time { return s.now }
+	s := &site{t: t, clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)), by: map[string]machine.By{}}
 	var err error
-	s.store, err = bolt.Open(filepath.Join(t.TempDir(), "db"), bolt.Options{Create: true, Now: clock})
+	s.store, err = bolt.Open(filepath.Join(t.TempDir(), "db"), bolt.Options{Create: true, Now: s.clock.Now})
 	must(t, err)
 	t.Cleanup(func() { s.store.Close() })
 	for _, p := range []string{"dana", "mo"} {
 		inv, sess := secret.New("fi_"), secret.New("fs_")
-		must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: p, Role: wire.RoleOwner, At: s.now, ExpiresAt: s.now.Add(time.Hour)}))
-		_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + p, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.now, ExpiresAt: s.now.Add(12 * time.Hour)})
+		must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: p, Role: wire.RoleOwner, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
+		_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + p, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(12 * time.Hour)})
 		must(t, err)
 		s.by[p] = machine.By{Actor: "person:" + p, Person: p, Owner: true, Session: sess.Digest()}
 	}
 	mux := http.NewServeMux()
 	s.srv = httptest.NewTLSServer(mux)
 	t.Cleanup(s.srv.Close)
-	s.pages = New(Config{Store: s.store, URL: s.srv.URL, Now: clock, Log: hclog.NewNullLogger()})
+	s.pages = New(Config{Store: s.store, URL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
 	for pattern, h := range s.pages.Handlers() {
 		mux.Handle(pattern, h)
 	}
@@ -128,7 +128,7 @@ func (a answer) token(t *testing.T) string {
 func (s *site) link(person string) secret.Text {
 	s.t.Helper()
 	l := secret.New("fl_")
-	must(s.t, s.store.MakeLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.now, s.now.Add(2*time.Minute)))
+	must(s.t, s.store.MakeLink(s.t.Context(), s.by[person], "SHA256:"+person, l.Digest(), s.clock.Now(), s.clock.Now().Add(2*time.Minute)))
 	return l
 }
 
@@ -149,7 +149,7 @@ func (s *site) waiting(report wire.EnrollReport) string {
 	code := enroll.NewCode()
 	d, _, _ := enroll.Digest(code)
 	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Poll: secret.New("fp_").Digest(),
-		Report: enroll.Report(report), At: s.now, ExpiresAt: s.now.Add(enroll.Life)}))
+		Report: enroll.Report(report), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(enroll.Life)}))
 	return wire.ShowCode(code)
 }
 
@@ -337,7 +337,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	dead["replaced"] = s.link("mo").Reveal()
 	s.link("mo")
 	dead["expired"] = s.link("dana").Reveal()
-	s.now = s.now.Add(2 * time.Minute)
+	s.clock.Advance(2 * time.Minute)
 	pages := map[string]string{}
 	for name, l := range dead {
 		a := b.do("GET", "/web/sign-in?link="+l, nil)
@@ -357,18 +357,18 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	// The API does not accept links or browser sessions, and the pages do not
 	// accept login sessions or links as browser sessions.
 	for _, d := range []secret.Digest{s.by["dana"].Session, secret.Of(s.link("dana").Reveal()).Digest()} {
-		if _, err := s.store.Browser(t.Context(), d, s.now); err == nil {
+		if _, err := s.store.Browser(t.Context(), d, s.clock.Now()); err == nil {
 			t.Error("a program's session or a link opens the pages")
 		}
 	}
 	at, _ := url.Parse(s.srv.URL)
 	b.signIn("dana")
 	for _, c := range b.jar.Cookies(at) {
-		if _, err := s.store.Principal(t.Context(), secret.Of(c.Value).Digest(), s.now); err == nil {
+		if _, err := s.store.Principal(t.Context(), secret.Of(c.Value).Digest(), s.clock.Now()); err == nil {
 			t.Error("a browser's session opens the API")
 		}
 	}
-	if _, err := s.store.Principal(t.Context(), s.link("dana").Digest(), s.now); err == nil {
+	if _, err := s.store.Principal(t.Context(), s.link("dana").Digest(), s.clock.Now()); err == nil {
 		t.Error("a link opens the API")
 	}
 }
@@ -378,7 +378,7 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 	s := newSite(t)
 	b := s.browser()
 	token, code, link := b.signIn("dana"), s.waiting(box), s.link("dana").Reveal()
-	if _, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["mo"], At: s.now, Name: "dana", Lock: true}); err != nil {
+	if _, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["mo"], At: s.clock.Now(), Name: "dana", Lock: true}); err != nil {
 		t.Fatal(err)
 	}
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
@@ -389,7 +389,7 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 	}
 	c := s.browser()
 	token = c.signIn("mo")
-	s.now = s.now.Add(Life)
+	s.clock.Advance(Life)
 	if a := c.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
 		t.Error("the session did not expire:", a.StatusCode)
 	}
@@ -463,7 +463,7 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 	s := newSite(t)
 	b := s.browser()
 	expired := s.waiting(box)
-	s.now = s.now.Add(enroll.Life)
+	s.clock.Advance(enroll.Life)
 	token := b.signIn("dana")
 	used, denied := s.waiting(box), s.waiting(box)
 	for code, d := range map[string]string{used: "approve", denied: "deny"} {

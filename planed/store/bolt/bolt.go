@@ -67,7 +67,7 @@ type Options struct {
 	// TombstonesFor is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
 	TombstonesFor time.Duration
-	Now           func() time.Time // nil means time.Now
+	Now           func() time.Time // nil means time.Now; several goroutines call it
 	// Backup allows opening a backup file, in order to restore it.
 	Backup bool
 }
@@ -188,7 +188,7 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.Offline {
 		close(s.flushed)
 	} else {
-		go s.flushLoop(ctx)
+		go s.flushLoop(ctx, opts.Now())
 	}
 	return s, nil
 }
@@ -348,14 +348,14 @@ func (s *Store) Epoch() machine.Epoch {
 	return s.epochs.now
 }
 
-func (s *Store) flushLoop(ctx context.Context) {
+func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	defer close(s.flushed)
 	tick := time.NewTicker(s.opts.FlushEvery)
 	defer tick.Stop()
 	prune := time.NewTicker(time.Hour)
 	defer prune.Stop()
-	s.prune(ctx)
-	s.pruneOrders(ctx)
+	s.prune(ctx, opened)
+	s.pruneOrders(ctx, opened)
 	for {
 		select {
 		case <-ctx.Done():
@@ -364,8 +364,9 @@ func (s *Store) flushLoop(ctx context.Context) {
 			s.Epoch()    // this call notices if the clock jumped
 			s.Flush(ctx) // ignore the error: Stats shows it, and the next tick writes the same pages again
 		case <-prune.C:
-			s.prune(ctx)
-			s.pruneOrders(ctx)
+			now := s.opts.Now()
+			s.prune(ctx, now)
+			s.pruneOrders(ctx, now)
 		}
 	}
 }

@@ -147,8 +147,7 @@ const expiredTokensFor = 30 * 24 * time.Hour
 
 // prune removes expired sessions, invitations and tokens, and tombstones whose credential
 // has not been presented for a long time.
-func (s *Store) prune(ctx context.Context) {
-	now := s.opts.Now()
+func (s *Store) prune(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
 		gone, err := s.forgotten(t, now)
 		if err != nil {

@@ -98,8 +98,7 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 
 // pruneOrders ends the orders that expired and those of locked persons, and deletes the records of
 // orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
-func (s *Store) pruneOrders(ctx context.Context) {
-	now := s.opts.Now()
+func (s *Store) pruneOrders(ctx context.Context, now time.Time) {
 	s.endMany(ctx, func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) },
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
 	s.endMany(ctx, func(e order.Entry) bool {
