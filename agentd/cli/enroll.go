@@ -32,6 +32,7 @@ import (
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -169,7 +170,7 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	if file == "" {
 		file = filepath.Join(e.dirs.Data, "artifact-signers") // from an earlier install
 	}
-	b, err := os.ReadFile(file)
+	b, err := artifact.ReadFile(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.IsSet("artifact-signers") {
 		return nil, fault.Usagef("--artifact-signers FILE is required").WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")
 	}
@@ -199,7 +200,7 @@ func (e *enrolling) readSigners() ([]byte, error) {
 	if file == "" {
 		return nil, nil
 	}
-	b, err := os.ReadFile(file)
+	b, err := artifact.ReadFile(file, maxKeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
@@ -330,7 +331,7 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}
-	g, err := wire.ParseGate(string(b))
+	g, err := wire.ParseGate(string(textfile.Decode(b)))
 	if err != nil {
 		return nil, fault.Usagef("cannot use the gate token in %s: %s", file, err)
 	}

@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -57,7 +58,7 @@ func read(data string, ordersOnly bool) ([]wire.Signer, error) {
 
 // parse reads public keys in the format of authorized_keys, one per line.
 func parse(b []byte, ordersOnly bool) (keys []wire.Signer, err error) {
-	for n, line := range bytes.Split(b, []byte("\n")) {
+	for n, line := range bytes.Split(textfile.Decode(b), []byte("\n")) {
 		if line = bytes.TrimSpace(line); len(line) == 0 || line[0] == '#' {
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/creack/pty"
 
 	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/contrib/saved"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -255,7 +256,11 @@ func TestInstallOnManyHosts(t *testing.T) {
 	}
 	// --json prints one document.
 	var doc wire.Results
-	r = w.input(list, "fleet", append(hosts, "--json")...)
+	edited := saved.Forms(strings.Replace(list, "label.env=a", `Label.env="b" label.rack=7 # moved`, 1))["UTF-16LE"]
+	r = w.input(edited, "fleet", append(hosts, "--json")...)
+	if !strings.Contains(r.err, "fleet label "+m.results["one"].Machine+" env=b rack=7\n") {
+		t.Errorf("want the command that applies the edited labels, got %s", r)
+	}
 	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults || doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
 		t.Errorf("want exit 3 and a document with two successes and one failure, got %v: %s", err, r)
 	}

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -69,7 +69,7 @@ func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprin
 // ParseSigners reads public keys in the format of authorized_keys, one per line.
 func ParseSigners(b []byte) (Signers, error) {
 	var out Signers
-	for n, line := range bytes.Split(b, []byte("\n")) {
+	for n, line := range bytes.Split(textfile.Decode(b), []byte("\n")) {
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 || line[0] == '#' {
 			continue
@@ -121,7 +121,7 @@ func LoadSigners(path string) (Signers, error) {
 
 // LoadSignKey reads an unencrypted private key in OpenSSH's format.
 func LoadSignKey(path string) (ssh.Signer, error) {
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, maxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signing key: %w", err)
 	}

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )
@@ -48,7 +49,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
 			workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", Usage: "set the environment variable `K=V`; may be given more than once"},
-			&ufcli.StringFlag{Name: "env-file", Usage: "read environment variables from `FILE`, or - for standard input"},
+			&ufcli.StringFlag{Name: "env-file", Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
 			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "continue `SESSION@OFFSET`, which this command started"},
 		), spec.Flags()...),
@@ -222,6 +223,8 @@ func execRequest(c *command.Call) (*wire.SessionRequest, error) {
 	return req, nil
 }
 
+const envFileUsage = "read variables from the K=V lines of `FILE`, or - for standard input; quotes and # after = are part of the value"
+
 // maxEnvFile is the largest file of variables, in bytes.
 const maxEnvFile = 1 << 20
 
@@ -250,15 +253,21 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		return fault.Usagef("%s: more than %d bytes of variables", name, maxEnvFile)
 	}
 	n := 0
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(string(textfile.Decode(text))) {
 		n++
-		line = strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r")
+		line = strings.TrimRight(line, "\r\n")
 		if t := strings.TrimSpace(line); t == "" || t[0] == '#' {
 			continue
+		}
+		if err := textfile.Check(line); err != nil {
+			return fault.Usagef("%s: line %d: %s", name, n, err)
 		}
 		k, v, ok := strings.Cut(line, "=")
 		if k = strings.TrimSpace(k); !ok || k == "" {
 			return fault.Usagef("%s: line %d is not K=V", name, n)
+		}
+		if words := strings.Fields(k); len(words) == 2 && words[0] == "export" {
+			k = words[1]
 		}
 		env[k] = v
 	}

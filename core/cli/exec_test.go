@@ -93,7 +93,7 @@ func FuzzEnv(f *testing.F) {
 	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1"} {
 		f.Add(s)
 	}
-	refusal := regexp.MustCompile(`^file: line \d+ is not K=V$`)
+	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8)$`)
 	f.Fuzz(func(t *testing.T, text string) {
 		env := map[string]string{}
 		if err := parseEnv(strings.NewReader(text), "file", env); err != nil {
@@ -104,7 +104,7 @@ func FuzzEnv(f *testing.F) {
 		}
 		var b strings.Builder
 		for k, v := range env {
-			fmt.Fprintf(&b, "%s=%s\r\n", k, v)
+			fmt.Fprintf(&b, "\n %s=%s\r\n", k, v)
 		}
 		again := map[string]string{}
 		if err := parseEnv(strings.NewReader(b.String()), "file", again); err != nil || !maps.Equal(env, again) {

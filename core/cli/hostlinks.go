@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -182,7 +183,7 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 	if len(b) > maxImport {
 		return doc, no("it is larger than %d bytes", maxImport)
 	}
-	dec := json.NewDecoder(bytes.NewReader(b))
+	dec := json.NewDecoder(bytes.NewReader(textfile.Decode(b)))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&doc); err != nil {
 		return doc, no("%s", err)

@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -261,19 +262,20 @@ func personKeyAdd(ctx context.Context, c *command.Call) error {
 		in = f
 	}
 	b, err := io.ReadAll(io.LimitReader(in, maxKey+1))
+	key := string(textfile.Decode(b))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot read the public key: %w", err)
 	case len(b) > maxKey:
 		return fault.Usagef("%s is not a public key: it is larger than %d bytes", clean(c.Arg(1)), maxKey)
-	case bytes.Contains(b, []byte("PRIVATE KEY")): // it must not be sent
+	case strings.Contains(key, "PRIVATE KEY"): // it must not be sent
 		return fault.Usagef("%s is a private key", clean(c.Arg(1))).WithHint("use the public key, usually %s.pub", clean(c.Arg(1)))
 	}
-	if !isPublicKey(string(b)) {
+	if !isPublicKey(key) {
 		return fault.Usagef("%s is not an SSH public key", clean(c.Arg(1))).WithHint("it must contain a line such as ssh-ed25519 AAAA…")
 	}
 	return onPlane(c, func(p *planeclient.Client) error {
-		did, err := p.AddKey(ctx, name, string(b))
+		did, err := p.AddKey(ctx, name, key)
 		if err != nil {
 			return unknownPerson(ctx, p, name, err)
 		}

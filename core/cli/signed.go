@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -168,7 +169,7 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 		}
 		return root, err
 	}
-	b, err := os.ReadFile(to)
+	b, err := textfile.ReadFile(to, 1<<20)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the new root: %w", err)
 	}

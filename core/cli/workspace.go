@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -23,7 +24,7 @@ import (
 const maxScript = 1 << 20
 
 func workspaceCommand(reach Reach) *command.Command {
-	envFile := &ufcli.StringFlag{Name: "env-file", Usage: "`FILE` with environment variables for scripts and git, or - for standard input; they are not stored"}
+	envFile := &ufcli.StringFlag{Name: "env-file", Usage: envFileUsage + "; scripts and git get the variables, which are not stored"}
 	return &command.Command{Name: "workspace", Group: groupReach, Summary: "manage directories with checkouts and scripts",
 		Help: "fleet exec -w runs a command in a workspace. Before that, the machine checks that every checkout exists and has the " +
 			"right origin, and runs the prepare script. If one of these fails, the command does not start. fleet never resets " +
@@ -163,10 +164,17 @@ func script(c *command.Call, flag string) (string, error) {
 		return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
 	case len(b) > maxScript:
 		return "", fault.Usagef("%s: the script is larger than %d bytes", name, maxScript)
-	case len(b) == 0:
+	}
+	text := string(textfile.Decode(b))
+	if text == "" {
 		return "", fault.Usagef("%s: the script is empty", name)
 	}
-	return string(b), nil
+	for i, line := range strings.Split(text, "\n") {
+		if err := textfile.Check(line); err != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+			return "", fault.Usagef("%s: line %d: %s", name, i+1, err)
+		}
+	}
+	return text, nil
 }
 
 // workspaceRepos parses words of the form URL[#BRANCH]. The first repository is checked out in the

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/agentclient"
@@ -148,7 +149,10 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	err = r.Links.SaveLink(ctx, operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(),
 		Account: r.facts.User, DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(),
 		Artifact: r.version, Last: "ok", At: time.Now().UTC().Format(time.RFC3339), Audience: id.OrderAudience})
-	return false, row.Name + r.unchangedFields(row), err
+	if note := r.o.NotApplied(row); note != "" {
+		return false, row.Name + "; " + note, err
+	}
+	return false, row.Name, err
 }
 
 // learnAddress records the machine's address for orders on this computer.
@@ -157,20 +161,23 @@ func (r *run) learnAddress(id wire.Identity) error {
 	return err
 }
 
-// unchangedFields returns a note if the machine record has another name or other labels than
+// NotApplied returns a note if the machine record has another name or other labels than
 // requested. An install sets the name and the labels only when it admits the machine. After
 // that, only people change them.
-func (r *run) unchangedFields(row wire.Machine) string {
-	words := ""
-	if r.o.Name != "" && r.o.Name != row.Name {
-		words = fmt.Sprintf("; the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, r.o.Name)
+func (o Options) NotApplied(row wire.Machine) string {
+	var notes, labels []string
+	if o.Name != "" && o.Name != row.Name {
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))
 	}
-	for _, k := range slices.Sorted(maps.Keys(r.o.Labels)) {
-		if v := r.o.Labels[k]; row.Labels[k] != v {
-			return words + fmt.Sprintf("; the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s=%s", row.ID, k, v)
+	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
+		if v, ok := row.Labels[k]; !ok || v != o.Labels[k] {
+			labels = append(labels, k+"="+o.Labels[k])
 		}
 	}
-	return words
+	if len(labels) > 0 {
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s", row.ID, strings.Join(labels, " ")))
+	}
+	return strings.Join(notes, "; ")
 }
 
 // status connects to agentd and requests its status. Then it calls deed() with the same connection,

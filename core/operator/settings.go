@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strconv"
 
 	"github.com/BurntSushi/toml"
@@ -13,6 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/textfile"
 )
 
 // CommonFlags returns the flags of all commands of fleet.
@@ -53,7 +53,7 @@ func LoadSettings(d Dirs) (map[string]string, error) {
 	out := map[string]string{}
 	files := d.ConfigFiles()
 	for i := len(files) - 1; i >= 0; i-- {
-		b, err := os.ReadFile(files[i])
+		b, err := textfile.ReadFile(files[i], 1<<20)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

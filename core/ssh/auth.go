@@ -16,6 +16,7 @@ import (
 
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/textfile"
 )
 
 // maxKeys is the maximum number of keys that are offered. OpenSSH's server hangs up after six
@@ -148,6 +149,9 @@ func (a *auth) held() ([]ssh.Signer, error) {
 	return a.agent.Signers()
 }
 
+// maxKeyFile is the largest file with a key or a certificate, in bytes.
+const maxKeyFile = 1 << 20
+
 // file returns the signer for an identity file. If the ssh-agent holds the key, the ssh-agent
 // signs. Otherwise the key in the file signs. If the file contains only a public key, it selects
 // that key in the ssh-agent.
@@ -158,7 +162,7 @@ func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 			return s
 		}
 	}
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, maxKeyFile)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
 			a.skip("cannot read the key %s: %v", path, err)
@@ -206,7 +210,7 @@ func (a *auth) skip(format string, args ...any) {
 // readPublic reads a public key or certificate from the file or from FILE.pub.
 func readPublic(path string) ssh.PublicKey {
 	for _, name := range []string{path, path + ".pub"} {
-		if b, err := os.ReadFile(name); err == nil {
+		if b, err := textfile.ReadFile(name, maxKeyFile); err == nil {
 			if pub := parsePublic(b); pub != nil {
 				return pub
 			}

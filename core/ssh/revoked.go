@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/textfile"
 )
 
 const (
@@ -61,7 +62,7 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 		return inKRL(file, key)
 	}
 	number := 0
-	for line := range bytes.Lines(b) {
+	for line := range bytes.Lines(textfile.Decode(b)) {
 		number++
 		if line = bytes.TrimSpace(line); len(line) == 0 || line[0] == '#' {
 			continue

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -18,7 +19,7 @@ const maxLine = 1 << 20
 // planed audit export and fleet audit --jsonl write it. It calls f for every entry.
 // Errors contain the number of the line.
 func Read(r io.Reader, f func(wire.AuditEntry) error) error {
-	lines := bufio.NewScanner(r)
+	lines := bufio.NewScanner(textfile.NewReader(r))
 	lines.Buffer(nil, maxLine)
 	for n := 1; lines.Scan(); n++ {
 		line := bytes.TrimSpace(lines.Bytes())

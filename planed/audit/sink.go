@@ -90,6 +90,9 @@ func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
 	for {
 		line, err := r.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
+			if bytes.ContainsRune(line, '\r') { // no crash leaves this, and the "line" can be the whole log
+				return last, 0, errors.New("its lines end with CR instead of LF")
+			}
 			break
 		}
 		if err != nil {

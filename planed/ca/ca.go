@@ -47,6 +47,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"fleet.example/fleet/core/textfile"
 )
 
 const (
@@ -71,7 +73,7 @@ func EncodeKey(k *ecdsa.PrivateKey) ([]byte, error) {
 
 // DecodeKey decodes what EncodeKey returns.
 func DecodeKey(b []byte) (*ecdsa.PrivateKey, error) {
-	block, _ := pem.Decode(b)
+	block, _ := pem.Decode(textfile.Decode(b))
 	if block == nil || block.Type != "PRIVATE KEY" {
 		return nil, errors.New("not a PEM private key")
 	}
@@ -93,7 +95,7 @@ func EncodeCert(c *x509.Certificate) []byte {
 
 // DecodeCert decodes one PEM certificate.
 func DecodeCert(b []byte) (*x509.Certificate, error) {
-	block, _ := pem.Decode(b)
+	block, _ := pem.Decode(textfile.Decode(b))
 	if block == nil || block.Type != "CERTIFICATE" {
 		return nil, errors.New("not a PEM certificate")
 	}

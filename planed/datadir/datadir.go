@@ -31,6 +31,7 @@ import (
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/keystore"
@@ -277,7 +278,7 @@ func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor str
 func Load(dir string) (Plane, error) {
 	var p Plane
 	file := filepath.Join(dir, FilePlane)
-	b, err := os.ReadFile(file)
+	b, err := textfile.ReadFile(file, 1<<20)
 	if err != nil {
 		return p, err
 	}
@@ -393,7 +394,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 
 // moreRoots reads the roots that are trusted in addition to the one in use.
 func moreRoots(file string) ([]*x509.Certificate, error) {
-	b, err := os.ReadFile(file)
+	b, err := textfile.ReadFile(file, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

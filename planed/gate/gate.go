@@ -23,12 +23,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/rotation"
 )
@@ -80,7 +83,7 @@ func read(path string) (*token, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}
-	if len(bytes.TrimSpace(b)) == 0 {
+	if b = textfile.Decode(b); len(bytes.TrimSpace(b)) == 0 {
 		return nil, fmt.Errorf("cannot use the gate token in %s: the file is empty: %w", path, errEmpty)
 	}
 	g, err := wire.ParseGate(string(b))
@@ -261,7 +264,7 @@ func (g *Gate) Make(version int64) (rotation.Holding, error) {
 	if f.secondary == nil || f.secondary.version != version {
 		t := &token{version, secret.New(prefix)}
 		if err := durable.WriteFile(g.secondary, t.line(), 0o600); err != nil {
-			return rotation.Holding{}, fmt.Errorf("cannot write the new gate token: %w", err)
+			return rotation.Holding{}, fmt.Errorf("cannot write the new gate token: %w", explainReadOnly(err))
 		}
 		if f, err = g.Read(); err != nil {
 			return rotation.Holding{}, err
@@ -339,12 +342,12 @@ func (g *Gate) Erase(keep int64) error {
 	}
 	if f.primary.version != keep {
 		if err := durable.WriteFile(g.primary, t.line(), 0o600); err != nil {
-			return fmt.Errorf("cannot write the gate token: %w", err)
+			return fmt.Errorf("cannot write the gate token: %w", explainReadOnly(err))
 		}
 	}
 	// A crash may have left a temporary copy of either file.
 	if err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary)); err != nil {
-		return fmt.Errorf("cannot remove the retired gate token: %w", err)
+		return fmt.Errorf("cannot remove the retired gate token: %w", explainReadOnly(err))
 	}
 	if f, err = g.Read(); err != nil {
 		return err
@@ -360,4 +363,14 @@ func (g *Gate) Only(version int64) bool {
 	defer g.mu.Unlock()
 	h := g.held
 	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.twice
+}
+
+// explainReadOnly adds the remedy to the error of a write that the sandbox of the unit refuses. The
+// remedy is part of the message, because a rotation reports only messages.
+func explainReadOnly(err error) error {
+	file, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !errors.Is(file, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w; the systemd unit of planed needs the line ReadWritePaths=%q", file.Err, filepath.Dir(file.Path))
 }

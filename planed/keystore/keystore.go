@@ -22,6 +22,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/planed/ca"
 )
 
@@ -44,7 +45,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if uri := strings.TrimSpace(string(b)); isURI(uri) && !strings.Contains(uri, "\n") {
+	if uri := strings.TrimSpace(string(textfile.Decode(b))); isURI(uri) && !strings.Contains(uri, "\n") {
 		return open(ctx, uri, false)
 	}
 	k, err := ca.DecodeKey(b)

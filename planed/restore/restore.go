@@ -43,6 +43,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
@@ -174,14 +175,13 @@ func bring(o Options) (tmp string, r *Report, err error) {
 		return "", nil, fmt.Errorf("cannot copy the backup: %w", err)
 	}
 	r = &Report{Schema: Schema}
-	want, err := os.ReadFile(o.Backup + SumSuffix)
+	want, err := textfile.ReadFile(o.Backup+SumSuffix, 64<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return "", nil, fmt.Errorf("cannot read the backup's checksum: %w", err)
 	default:
-		hexed, _, _ := strings.Cut(string(want), " ")
-		if hexed != hex.EncodeToString(sum.Sum(nil)) {
+		if words := strings.Fields(string(want)); len(words) == 0 || !strings.EqualFold(words[0], hex.EncodeToString(sum.Sum(nil))) {
 			return "", nil, fault.New(fault.Refused, "backup_altered", "the checksum of %s does not match %s", o.Backup, o.Backup+SumSuffix)
 		}
 		r.Checked = true

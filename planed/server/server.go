@@ -6,6 +6,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,6 +28,7 @@ import (
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
@@ -87,7 +89,13 @@ type fileCert struct {
 }
 
 func (f *fileCert) load() error {
-	c, err := tls.LoadX509KeyPair(f.certFile, f.keyFile)
+	const limit = 1 << 20
+	cert, certErr := textfile.ReadFile(f.certFile, limit)
+	key, keyErr := textfile.ReadFile(f.keyFile, limit)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return fmt.Errorf("cannot read the certificate: %w", err)
+	}
+	c, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("cannot read the certificate: %w", err)
 	}

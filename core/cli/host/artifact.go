@@ -38,12 +38,15 @@ func runArtifactVerify(_ context.Context, e *env, c *command.Call) error {
 }
 
 func runArtifactTrust(_ context.Context, e *env, c *command.Call) error {
-	text, err := os.ReadFile(c.Arg(0))
+	text, err := artifact.ReadFile(c.Arg(0), maxSigners)
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)
 	}
 	add, err := artifact.ParseSigners(text)
-	if err != nil || len(add) == 0 {
+	if err != nil {
+		return fault.Usagef("%s: %s", c.Arg(0), err)
+	}
+	if len(add) == 0 {
 		return fault.Usagef("%s contains no public key", c.Arg(0))
 	}
 	have, err := artifact.LoadSigners(e.signersFile())

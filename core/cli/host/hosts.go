@@ -2,74 +2,140 @@ package host
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
+	"unicode"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
-// maxHosts is the most hosts in a file.
-const maxHosts = 100_000
+const (
+	// maxHosts is the most hosts in a file.
+	maxHosts = 100_000
+	// maxHostErrors is the most errors that fleet lists for a file.
+	maxHostErrors = 50
+)
 
-// parseHosts parses lines of the form HOST [fingerprint=…] [name=…] [label.k=v].
+// parseHosts parses lines of the form HOST [fingerprint=…] [name=…] [label.k=v] [# comment]. Its
+// error lists all mistakes, so that a person can correct the file in one go.
 func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	var out []install.Options
-	seen := map[string]bool{}
-	s := bufio.NewScanner(r)
+	var mistakes []string
+	hosts, names := map[string]int{}, map[string]int{} // the values are line numbers
+	s := bufio.NewScanner(textfile.NewReader(r))
 	n := 1
-	for ; s.Scan(); n++ {
-		words := strings.Fields(s.Text())
-		if len(words) == 0 || strings.HasPrefix(words[0], "#") {
-			continue
+	bad := func(err error) {
+		mistakes = append(mistakes, fmt.Sprintf("line %d of the hosts file: %s", n, err))
+	}
+	for ; len(mistakes) <= maxHostErrors && s.Scan(); n++ {
+		words, err := hostWords(s.Text())
+		if err != nil {
+			bad(err)
 		}
-		bad := func(format string, args ...any) error {
-			return fault.Usagef("line %d of the hosts file: "+format, append([]any{n}, args...)...)
+		if len(words) == 0 {
+			continue
 		}
 		o := base
 		o.Host, o.Labels = words[0], maps.Clone(base.Labels)
 		if _, err := sshconfig.ParseDestination(o.Host); err != nil {
-			return nil, bad("%s", err)
+			bad(err)
+		} else if hosts[o.Host] > 0 {
+			bad(fmt.Errorf("%s is a duplicate of line %d", o.Host, hosts[o.Host]))
 		}
-		if seen[o.Host] {
-			return nil, bad("%s is a duplicate", o.Host)
-		}
-		seen[o.Host] = true
 		for _, w := range words[1:] {
-			k, v, ok := strings.Cut(w, "=")
-			label, isLabel := strings.CutPrefix(k, "label.")
-			switch {
-			case ok && k == "fingerprint":
-				if err := hostkey.CheckFingerprint(v); err != nil {
-					return nil, bad("%s", err)
-				}
-				o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.Fingerprint{Value: v})
-			case ok && k == "name" && wire.CheckName(v) == nil:
-				o.Name = v
-			case ok && isLabel && wire.CheckName(label) == nil && wire.CheckLabelValue(v) == nil:
-				o.Labels[label] = v
-			default:
-				return nil, bad("invalid option %q: use fingerprint=SHA256:…, name=NAME or label.KEY=VALUE", w)
+			if err := setHostOption(&o, w); err != nil {
+				bad(err)
 			}
 		}
+		if o.Name != "" && names[o.Name] > 0 {
+			bad(fmt.Errorf("line %d has the name %s too", names[o.Name], o.Name))
+		}
+		hosts[o.Host], names[o.Name] = n, n
 		if out = append(out, o); len(out) > maxHosts {
 			return nil, fault.Usagef("more than %d hosts", maxHosts)
 		}
 	}
 	if err := s.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return nil, fault.Usagef("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize)
+		mistakes = append(mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
+	} else if errors.Is(err, textfile.ErrEncoding) {
+		return nil, fault.Usagef("cannot read the hosts file: %s", err)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	}
+	if len(mistakes) > maxHostErrors {
+		mistakes = append(mistakes[:maxHostErrors], "the file has more errors")
+	}
+	if len(mistakes) > 0 {
+		return nil, fault.Usagef("%s", strings.Join(mistakes, "\n"))
 	}
 	if len(out) == 0 {
 		return nil, fault.Usagef("the hosts file contains no host")
 	}
 	return out, nil
+}
+
+// hostWords splits a line at white space, and removes quotes and the comment. A backslash is an
+// ordinary character, as in DOMAIN\name@host.
+func hostWords(line string) (words []string, err error) {
+	var word strings.Builder
+	var quote, last rune
+	for _, c := range line + " " {
+		switch {
+		case c == 0 || c == unicode.ReplacementChar:
+			return nil, textfile.ErrEncoding
+		case c == quote:
+			quote = 0
+		case quote != 0:
+			word.WriteRune(c)
+		case (c == '"' || c == '\'') && (word.Len() == 0 || last == '='):
+			quote = c
+		case c == '#' && word.Len() == 0:
+			return words, nil
+		case !unicode.IsSpace(c):
+			word.WriteRune(c)
+		case word.Len() > 0:
+			words = append(words, word.String())
+			word.Reset()
+		}
+		last = c
+	}
+	if quote != 0 {
+		return nil, fmt.Errorf("the closing %c is missing", quote)
+	}
+	return words, nil
+}
+
+// setHostOption applies a word that follows the host. Letter case matters only in values and in the
+// keys of labels.
+func setHostOption(o *install.Options, word string) error {
+	k, v, ok := strings.Cut(word, "=")
+	kind, label, _ := strings.Cut(k, ".")
+	switch {
+	case ok && strings.EqualFold(k, "fingerprint"):
+		o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.Fingerprint{Value: v})
+		return hostkey.CheckFingerprint(v)
+	case ok && strings.EqualFold(k, "name"):
+		if err := wire.CheckName(v); err != nil {
+			return fmt.Errorf("invalid name %q: %w", v, err)
+		}
+		o.Name = v
+	case ok && strings.EqualFold(kind, "label") && label != "":
+		if err := cmp.Or(wire.CheckName(label), wire.CheckLabelValue(v)); err != nil {
+			return fmt.Errorf("invalid label %q: %w", label+"="+v, err)
+		}
+		o.Labels[label] = v
+	default:
+		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME or label.KEY=VALUE", word)
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/saved"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh"
@@ -76,10 +77,29 @@ func FuzzHosts(f *testing.F) {
 					t.Fatalf("label %q=%q", k, v)
 				}
 			}
-			said := strings.Count(text, "fingerprint=")
+			said := strings.Count(text, "=")
 			if len(o.Confirm.Fingerprints) < 1 || len(o.Confirm.Fingerprints) > 1+said {
 				t.Fatalf("%q", o.Confirm.Fingerprints)
 			}
 		}
 	})
+}
+
+func TestHostsFileAsPeopleSaveIt(t *testing.T) {
+	for name, form := range saved.Forms("a\tName=\"web\" Label.Rack='7' # Dana's\n\"b\"\n") {
+		got, err := parseHosts(strings.NewReader(form), install.Options{Labels: map[string]string{}})
+		if err != nil || len(got) != 2 || got[0].Host != "a" || got[0].Name != "web" || got[0].Labels["Rack"] != "7" || got[1].Host != "b" {
+			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestHostsFileListsAllErrors(t *testing.T) {
+	_, err := parseHosts(strings.NewReader("a name=x\nb name=x label.k=\"1 2\"\nc name='y\ncaf\xe9\n"+strings.Repeat("a\n", 99)), install.Options{})
+	for _, want := range []string{"line 2 of the hosts file: line 1 has the name x too", `line 2 of the hosts file: invalid label "k=1 2"`,
+		"line 3 of the hosts file: the closing ' is missing", "line 4 of the hosts file: the text is neither", "has more errors"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q is missing in: %v", want, err)
+		}
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -112,7 +113,7 @@ func signersToAdd(c *command.Call) ([]byte, error) {
 	case len(keys) == 0:
 		return nil, fault.Usagef("--key: %s contains no public key", file)
 	}
-	return b, nil
+	return textfile.Decode(b), nil // older agents read only UTF-8
 }
 
 func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {

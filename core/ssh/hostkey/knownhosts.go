@@ -20,6 +20,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 )
 
 const (
@@ -71,7 +72,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	}
 	defer f.Close()
 	var out []Line
-	scan := bufio.NewScanner(f)
+	scan := bufio.NewScanner(textfile.NewReader(f))
 	scan.Buffer(make([]byte, 64<<10), maxKnownLine)
 	number := 0
 	for scan.Scan() {
@@ -97,6 +98,9 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	}
 	if errors.Is(scan.Err(), bufio.ErrTooLong) {
 		return nil, fmt.Errorf("%s:%d: the line is longer than %d bytes", file, number+1, maxKnownLine)
+	}
+	if errors.Is(scan.Err(), textfile.ErrEncoding) {
+		return nil, fmt.Errorf("%s: %w", file, scan.Err())
 	}
 	return out, scan.Err()
 }

@@ -1,0 +1,34 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/saved"
+)
+
+func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
+	m, _, _ := installed(t)
+	m.start()
+	script, n := m.root+"/prepare", 0
+	for name, form := range saved.Forms("mkdir build\necho \"$A|$B\" >build/out\n") {
+		if err := os.WriteFile(script, []byte(form), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n++
+		workspace := fmt.Sprint("w", n)
+		if _, errOut, exit := m.fleet("", "workspace", "create", "box", workspace, "--prepare", script); exit != 0 {
+			t.Fatalf("%s: %s", name, errOut)
+		}
+		if out, errOut, _ := m.fleet(saved.Forms("A=é\nexport\tB='2' #\n")[name], "exec", "box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|'2' #\n" {
+			t.Errorf("%s: %q %s", name, out, errOut)
+		}
+	}
+	for _, flag := range []string{"--prepare", "--env-file"} {
+		if _, errOut, exit := m.fleet("# caf\xe9\nA=caf\xe9\n", "workspace", "create", "box", "latin", flag, "-"); exit != 2 || !strings.Contains(errOut, "line 2: the text is neither") {
+			t.Errorf("%s in Latin-1: exit %d, %s", flag, exit, errOut)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+// Package saved writes text as editors and shells save it, for tests of the readers of people's files.
+package saved
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf16"
+)
+
+// Forms returns the forms of a text with LF line ends, by name.
+func Forms(text string) map[string]string {
+	windows := strings.ReplaceAll(text, "\n", "\r\n")
+	return map[string]string{
+		"LF":                    text,
+		"CR LF":                 windows,
+		"CR":                    strings.ReplaceAll(text, "\n", "\r"),
+		"UTF-8 with mark":       "\ufeff" + windows,
+		"UTF-16LE":              wide(binary.LittleEndian, "\ufeff"+windows),
+		"UTF-16BE":              wide(binary.BigEndian, "\ufeff"+text),
+		"UTF-16LE without mark": wide(binary.LittleEndian, text),
+	}
+}
+
+// Files runs a subtest for each form of the text, with the path of a private file.
+func Files(t *testing.T, text string, test func(t *testing.T, path string)) {
+	for name, form := range Forms(text) {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "saved")
+			if err := os.WriteFile(path, []byte(form), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			test(t, path)
+		})
+	}
+}
+
+func wide(order binary.AppendByteOrder, text string) string {
+	var b []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		b = order.AppendUint16(b, unit)
+	}
+	return string(b)
+}

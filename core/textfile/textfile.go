@@ -1,0 +1,146 @@
+// Package textfile decodes text as editors and shells save it. Every reader of a text file that a
+// person brings uses it before its parser.
+//
+// The invariant: files that look the same in an editor give the same bytes, in UTF-8 with LF line
+// ends. A file that has this form already stays unchanged, and lines keep their numbers.
+//
+//   - UTF-16 is recognized by its byte order mark, or by two ASCII characters at the start.
+//   - A byte order mark is removed from the start of every line, because people join files with cat.
+//   - CR LF ends a line. A single CR ends a line only if the first line ends with one. In other
+//     files a single CR is data, as in a script that removes this character.
+//
+// The package does not guess other encodings, such as Latin-1. Their bytes stay unchanged, and
+// Check finds them.
+//
+// The package must not know what the text means. Never use it for data that fleet only carries,
+// or for signed bytes.
+package textfile
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode/utf8"
+)
+
+const byteOrderMark = "\ufeff"
+
+// Decode returns the decoded text. It returns damaged UTF-16 unchanged, so that the caller's parser
+// refuses it.
+func Decode(saved []byte) []byte {
+	text, err := io.ReadAll(NewReader(bytes.NewReader(saved)))
+	if err != nil {
+		return saved
+	}
+	return text
+}
+
+// ReadFile returns the decoded text of a file. It refuses a file with more than limit bytes.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	saved, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(saved)) > limit {
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, limit)
+	}
+	return Decode(saved), nil
+}
+
+// ErrEncoding means that text has an unknown encoding, or several encodings.
+var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16; save the file as UTF-8")
+
+// Check returns ErrEncoding if decoded text is invalid UTF-8 or contains a NUL. It is for parsers
+// that accept any text as a value.
+func Check(text string) error {
+	if !utf8.ValidString(text) || strings.Contains(text, "\x00") {
+		return ErrEncoding
+	}
+	return nil
+}
+
+// NewReader returns a reader of the decoded text, which needs constant memory. The reader does not
+// wait for input after an LF. It returns ErrEncoding for damaged UTF-16.
+func NewReader(saved io.Reader) io.Reader {
+	return &reader{in: bufio.NewReader(&ending{in: saved})}
+}
+
+type reader struct {
+	in         *bufio.Reader
+	started    bool // the encoding is known, and in returns UTF-8
+	inLine     bool // a part of the current line was read
+	afterFirst bool // the first line has ended
+	singleCR   bool // the first line has ended with a single CR
+}
+
+// Read returns a part of a line, or a line end.
+func (r *reader) Read(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	if !r.started {
+		r.in, r.started = asUTF8(r.in), true
+	}
+	if !r.inLine {
+		r.skip(byteOrderMark)
+		r.inLine = true
+	}
+	if r.lineEnd() {
+		r.inLine, r.afterFirst = false, true
+		return copy(p, "\n"), nil
+	}
+	if _, err := r.in.Peek(1); err != nil {
+		return 0, err
+	}
+	part, _ := r.in.Peek(min(r.in.Buffered(), len(p)))
+	if i := bytes.IndexAny(part[1:], "\r\n"); i >= 0 {
+		part = part[:1+i]
+	}
+	return r.in.Discard(copy(p, part))
+}
+
+// lineEnd reads a line end, if one is next.
+func (r *reader) lineEnd() bool {
+	if r.skip("\n") || r.skip("\r\n") {
+		return true
+	}
+	if (r.singleCR || !r.afterFirst) && r.skip("\r") {
+		r.singleCR = true
+		return true
+	}
+	return false
+}
+
+// skip reads s, if s is next. It waits for more input only while the input matches.
+func (r *reader) skip(s string) bool {
+	for i := range len(s) {
+		if next, err := r.in.Peek(i + 1); err != nil || next[i] != s[i] {
+			return false
+		}
+	}
+	r.in.Discard(len(s))
+	return true
+}
+
+// ending repeats the first error of a reader. A terminal reports the end of input only once, and
+// bufio.Reader.Peek would use up this report.
+type ending struct {
+	in  io.Reader
+	err error
+}
+
+func (e *ending) Read(p []byte) (n int, _ error) {
+	if e.err == nil {
+		n, e.err = e.in.Read(p)
+	}
+	return n, e.err
+}

@@ -1,0 +1,83 @@
+package textfile
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+
+	"fleet.example/fleet/contrib/saved"
+)
+
+func TestDecode(t *testing.T) {
+	for in, want := range map[string]string{
+		"":                       "",
+		"\xff\xfe":               "",
+		"\ufeffa\n\ufeffb\ufeff": "a\nb\ufeff",
+		"a\ntr -d '\r'\r\n":      "a\ntr -d '\r'\n",
+		"a\r\rb\nc\r\n":          "a\n\nb\nc\n",
+		"caf\xe9\n":              "caf\xe9\n",
+	} {
+		if got := string(Decode([]byte(in))); got != want {
+			t.Errorf("%q became %q, want %q", in, got, want)
+		}
+	}
+}
+
+func TestDamagedUTF16IsRefused(t *testing.T) {
+	for _, in := range []string{"\xff\xfea\x00b", "\xff\xfe\x00\xd8", "\xff\xfe\x00\xd8a\x00", "a\x00b\x00c"} {
+		if _, err := io.ReadAll(NewReader(strings.NewReader(in))); !errors.Is(err, ErrEncoding) {
+			t.Errorf("%q: %v", in, err)
+		}
+		if Check(string(Decode([]byte(in)))) == nil {
+			t.Errorf("Check accepts %q", in)
+		}
+	}
+}
+
+func TestReadErrorIsNotLost(t *testing.T) {
+	if _, err := io.ReadAll(NewReader(iotest.TimeoutReader(strings.NewReader("a\n")))); !errors.Is(err, iotest.ErrTimeout) {
+		t.Fatal(err)
+	}
+}
+
+func TestLineArrivesWhileInputStaysOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, w := io.Pipe()
+		go io.WriteString(w, saved.Forms("token\n")["UTF-16LE"])
+		if line, err := bufio.NewReader(NewReader(r)).ReadString('\n'); line != "token\n" {
+			t.Fatal(line, err)
+		}
+	})
+}
+
+func TestReadFileRefusesEndlessFile(t *testing.T) {
+	if _, err := ReadFile("/dev/zero", 10); err == nil || err.Error() != "/dev/zero is larger than 10 bytes" {
+		t.Fatal(err)
+	}
+}
+
+// FuzzDecode checks that all forms of a text give this text, whatever the size of the reads.
+func FuzzDecode(f *testing.F) {
+	for _, s := range []string{"", "a\n\nb\tc", "é 😀 \u0a0d\n", "\xff\xfe\x00", strings.Repeat("long", 3000)} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if n := len(Decode([]byte(text))); n > 2*len(text) {
+			t.Fatalf("%d bytes became %d", len(text), n)
+		}
+		if Check(text) != nil || strings.ContainsAny(text, "\r\ufeff") {
+			return
+		}
+		text = "# " + text
+		for name, form := range saved.Forms(text) {
+			err := iotest.TestReader(NewReader(iotest.OneByteReader(strings.NewReader(form))), []byte(text))
+			if got := string(Decode([]byte(form))); got != text || err != nil {
+				t.Fatalf("%s: %q, %v", name, got, err)
+			}
+		}
+	})
+}
