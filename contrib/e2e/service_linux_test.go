@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -33,14 +34,14 @@ func TestPlaneWorksAsHardenedService(t *testing.T) {
 	url := "https://" + h.Addr()
 	w.sh(h, "root", fmt.Sprintf(`set -e
 useradd --system --home-dir /var/lib/fleet --shell /usr/sbin/nologin fleet
-install -d -o fleet -g fleet -m 700 /var/lib/fleet /var/log/fleet-audit /var/backups/fleet
+install -d -o fleet -g fleet -m 700 /var/lib/fleet /etc/planed /var/backups/fleet
 runuser -u fleet -- planed init --data /var/lib/fleet --url %s --owner dana
+runuser -u fleet -- planed gate new /etc/planed/gate
 mkdir -p /etc/systemd/system/planed.service.d
 cat >/etc/systemd/system/planed.service.d/override.conf <<'END'
 [Service]
 ExecStart=
-ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet-audit/audit.log
-ReadWritePaths=/var/log/fleet-audit
+ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
 WatchdogSec=1
 END
 systemctl daemon-reload
@@ -57,7 +58,7 @@ systemctl enable --now planed || { systemctl status planed; journalctl -u planed
 systemctl reload planed
 runuser -u fleet -- planed backup --data /var/lib/fleet /var/backups/fleet/plane.db
 bash -c 'exec 3<>/dev/tcp/127.0.0.1/9464; printf "GET /metrics HTTP/1.0\r\n\r\n" >&3; grep "^fleet_machines 0" <&3'
-grep -q person:dana /var/log/fleet-audit/audit.log`)
+grep -q person:dana /var/log/fleet/audit.log`)
 	watchdog := "systemctl show -P WatchdogTimestampMonotonic planed"
 	first := w.sh(h, "root", watchdog)
 	w.poll("the watchdog", func() error {
@@ -68,5 +69,39 @@ grep -q person:dana /var/log/fleet-audit/audit.log`)
 	})
 	if out := w.sh(h, "root", "systemctl show -P NRestarts planed; journalctl -u planed | grep -i 'not permitted\\|denied' || true"); out != "0\n" {
 		t.Errorf("restarts and denials: %s", out)
+	}
+
+	// Each error names the line that the unit lacks.
+	const writable = `ReadWritePaths="/etc/planed"`
+	w.run("fleet", "rotate", "gate", "--timeout", "2s") // the rotation cannot finish
+	w.poll("the remedy for the gate token", func() error {
+		if out := w.sh(h, "root", "planed status --data /var/lib/fleet"); !strings.Contains(out, writable) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	for _, c := range []struct{ flags, breaks, line string }{
+		{"--audit-sink /etc/planed/audit", "", writable},
+		{"--audit-sink /var/log/other/audit", "", `LogsDirectory="other"`},
+		{"", "AmbientCapabilities=", "AmbientCapabilities=CAP_NET_BIND_SERVICE"},
+	} {
+		w.sh(h, "root", fmt.Sprintf(`set -e
+cd /etc/systemd/system/planed.service.d
+cat >override.conf <<'END'
+[Unit]
+StartLimitIntervalSec=0
+[Service]
+Restart=no
+StandardError=truncate:/run/planed.err
+ExecStart=
+ExecStart=/usr/bin/planed serve --data /var/lib/fleet --gate-token-file /etc/planed/gate %s
+%s
+END
+systemctl daemon-reload
+if systemctl restart planed; then exit 1; fi
+cat /run/planed.err
+grep -F '%s' /run/planed.err >>override.conf
+systemctl daemon-reload
+systemctl restart planed`, c.flags, c.breaks, c.line))
 	}
 }

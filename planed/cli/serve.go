@@ -50,10 +50,13 @@ func serveCommand(version string) *command.Command {
 		},
 		Run: func(ctx context.Context, c *command.Call) error {
 			o, err := serveOptions(c, version)
-			if err != nil {
-				return err
+			if err == nil {
+				err = runServe(ctx, o)
 			}
-			return runServe(ctx, o)
+			if f := fault.Of(err); f != nil && f.Hint == "" && c.Getenv("INVOCATION_ID") != "" { // systemd sets the variable
+				return f.WithHint("%s", unitHint(err))
+			}
+			return err
 		},
 	}
 }

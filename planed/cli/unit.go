@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"errors"
+	"io/fs"
+	"net"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// unitHint returns the remedy for an error that the sandbox of contrib/units/planed.service can cause.
+// It returns "" for other errors.
+func unitHint(err error) string {
+	const add = "run systemctl edit planed, and add below [Service]:\n"
+	denied, missing := errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist)
+	if op, ok := errors.AsType[*net.OpError](err); ok && denied && op.Op == "listen" && op.Net == "tcp" {
+		return "for a port below 1024, " + add + "AmbientCapabilities=CAP_NET_BIND_SERVICE\nCapabilityBoundingSet=CAP_NET_BIND_SERVICE"
+	}
+	file, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !filepath.IsAbs(file.Path) {
+		return ""
+	}
+	dir, readOnly := filepath.Dir(file.Path), errors.Is(err, syscall.EROFS)
+	below := func(dirs ...string) bool {
+		return slices.ContainsFunc(dirs, func(d string) bool { return strings.HasPrefix(file.Path, d+"/") })
+	}
+	switch {
+	case dir == "/var/log" && (readOnly || denied):
+		return "use a file in /var/log/fleet; if the unit lacks this directory, " + add + "LogsDirectory=fleet"
+	case below("/var/log") && missing:
+		return add + "LogsDirectory=" + strconv.Quote(strings.TrimPrefix(dir, "/var/log/"))
+	case readOnly:
+		return "the directory must belong to the account of the service; then " + add + "ReadWritePaths=" + strconv.Quote(dir)
+	case below("/home", "/root", "/run/user") && (denied || missing):
+		return "move the file to the data directory, or " + add + "ProtectHome=read-only"
+	case below("/tmp", "/var/tmp") && missing:
+		return "move the file to the data directory, or " + add + "PrivateTmp=no"
+	case denied:
+		return "the account of the service needs access to " + file.Path + " and its directory"
+	}
+	return ""
+}
