@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store"
 )
 
 func auditCommand() *command.Command {
@@ -25,16 +27,17 @@ func auditCommand() *command.Command {
 			{
 				Name: "export", Args: "FILE", Summary: "write all entries of the audit log to FILE", Min: 1, Max: 1,
 				Help: "FILE must not exist yet. It gets mode 0600 and one entry as JSON per line, like the file of\n" +
-					"serve --audit-sink. Its hash chain is verified.",
+					"serve --audit-sink. Its hash chain is verified. From a damaged store, FILE gets the newest\n" +
+					"entries that form a valid chain.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {
-					return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-						x, err := exportAudit(ctx, c.Arg(0), m)
-						return c.Show(x, err, func() error {
-							_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.First, x.Head.Seq, x.File)
-							return err
-						})
+					err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+						return showExport(c, func(w io.Writer) error { return m.ExportAudit(ctx, w) })
 					})
+					if damage, ok := errors.AsType[*store.DamagedError](err); ok {
+						return exportDamaged(c, damage)
+					}
+					return err
 				},
 			},
 			{
@@ -56,11 +59,12 @@ smaller, but its free space is used again.`,
 	}
 }
 
-// exportAudit writes the log to a new file and verifies this file.
-func exportAudit(ctx context.Context, file string, m admin.Maintenance) (admin.Exported, error) {
+// showExport lets export() write the log to a new file, verifies this file and prints the result.
+func showExport(c *command.Call, export func(io.Writer) error) error {
+	file := c.Arg(0)
 	x := admin.Exported{Schema: admin.SchemaExported, File: file}
 	err := createFile(file, "export the audit log", func(f *os.File) error {
-		if err := m.ExportAudit(ctx, f); err != nil {
+		if err := export(f); err != nil {
 			return err
 		}
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
@@ -70,7 +74,10 @@ func exportAudit(ctx context.Context, file string, m admin.Maintenance) (admin.E
 		x.First, x.Head = c.First, c.Last
 		return err
 	})
-	return x, err
+	return c.Show(x, err, func() error {
+		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.First, x.Head.Seq, x.File)
+		return err
+	})
 }
 
 func pruneAudit(ctx context.Context, c *command.Call) error {

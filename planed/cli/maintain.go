@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
 	"fleet.example/fleet/planed/server"
+	"fleet.example/fleet/planed/store"
 )
 
 // maintain calls f with the running plane, or with the store itself if no plane is
@@ -117,7 +119,7 @@ func checkCommand() *command.Command {
 		Name: "check", Summary: "verify the store and the audit chain",
 		Flags: append(command.JSONFlags(false), dataFlag()),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+			err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 				r, err := m.Check(ctx)
 				if err != nil {
 					return err
@@ -140,6 +142,10 @@ func checkCommand() *command.Command {
 				}
 				return nil
 			})
+			if damage, ok := errors.AsType[*store.DamagedError](err); ok {
+				return checkDamaged(c, damage)
+			}
+			return err
 		},
 	}
 }
@@ -288,6 +294,8 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	}
 	if audit != "" {
 		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)
+	} else {
+		line("next", "if planed serve has --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
 	}
 	line("next", "start the plane; people must log in again and run fleet audit verify --reset once")
 	return flush()

@@ -1,9 +1,13 @@
 package datadir
 
 import (
+	"errors"
+	"io"
 	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
 )
@@ -26,7 +30,17 @@ func createStore(dir string) (store.Store, error) {
 // the plane is stopped: the store then keeps the recorded time at which the plane
 // last worked.
 func OpenStore(dir string, offline bool) (store.Store, error) {
-	return openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline})
+	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline})
+	if errors.As(err, new(*store.DamagedError)) {
+		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
+			WithHint("restore it from a backup; to see what can be saved first: planed check --data %s", command.Quote(dir))
+	}
+	return s, err
+}
+
+// Salvage writes the newest readable audit entries of a damaged store to w, one per line.
+func Salvage(dir string, w io.Writer) (store.Remains, error) {
+	return bolt.Salvage(filepath.Join(dir, FileStore), w)
 }
 
 // OpenBackup opens a copy of a backup file, to turn it into a store.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -133,8 +132,6 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
-	// bbolt turns an empty file into a new store. This must not happen to the
-	// damaged store of a plane.
 	st, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && opts.Create:
@@ -142,22 +139,14 @@ func Open(path string, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("cannot open the store: %w", err)
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("cannot open the store: %s is not a regular file", path)
-	case st.Size() == 0 && !opts.Create:
-		return nil, fmt.Errorf("cannot open the store: %s is empty; restore it from a backup", path)
+	case st.Size() > 0 || !opts.Create:
+		if err := new(survey).closedFile(path); err != nil {
+			return nil, err
+		}
 	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout:      time.Second,
-		FreelistType: bbolt.FreelistMapType,
-	})
-	switch {
-	case errors.Is(err, bolterrors.ErrTimeout):
-		return nil, fmt.Errorf("cannot open the store: another process uses %s", path)
-	case errors.Is(err, bolterrors.ErrVersionMismatch):
-		return nil, &store.NewerError{Path: path, Has: formatPruned + 1, Max: formatPruned}
-	case errors.Is(err, bolterrors.ErrInvalid), errors.Is(err, bolterrors.ErrChecksum):
-		return nil, fmt.Errorf("cannot open the store: %s is damaged (%s); restore it from a backup", path, err)
-	case err != nil:
-		return nil, fmt.Errorf("cannot open the store: %w", err)
+	db, err := openFile(path, false)
+	if err != nil {
+		return nil, err
 	}
 	s := &Store{path: path, opts: opts, db: db, head: audit.Genesis,
 		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
@@ -178,7 +167,7 @@ func Open(path string, opts Options) (*Store, error) {
 	}
 	if err := s.load(); err != nil {
 		db.Close()
-		return nil, err
+		return nil, &store.DamagedError{Path: path, Problem: err.Error()}
 	}
 	s.epochs.seen = opts.Now()
 	s.epochs.now.Opened = s.epochs.seen.Round(0)
@@ -209,8 +198,10 @@ func (s *Store) prepare(create bool) error {
 		return err
 	case has > formatPruned:
 		return &store.NewerError{Path: s.path, Has: has, Max: formatPruned}
-	case has >= format && s.hasBuckets():
+	case has >= format && s.hasBuckets(buckets...):
 		return nil
+	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // every format has these
+		return &store.DamagedError{Path: s.path, Problem: "the table of machines, persons or audit entries is missing"}
 	case has == 0 && !create:
 		return fmt.Errorf("cannot open the store: %s is not the store of a plane", s.path)
 	}
@@ -225,9 +216,9 @@ func (s *Store) prepare(create bool) error {
 	return storageError(err)
 }
 
-func (s *Store) hasBuckets() (all bool) {
+func (s *Store) hasBuckets(names ...[]byte) (all bool) {
 	s.db.View(func(t *bbolt.Tx) error {
-		all = !slices.ContainsFunc(buckets, func(b []byte) bool { return t.Bucket(b) == nil })
+		all = !slices.ContainsFunc(names, func(b []byte) bool { return t.Bucket(b) == nil })
 		return nil
 	})
 	return all

@@ -55,8 +55,12 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		}
 		problems = append(problems, fmt.Sprintf(format, args...))
 	}
+	var unreadable error
 	err := s.submit(ctx, func(t *tx) error {
 		problems, more = nil, 0
+		if unreadable = new(survey).fileOf(s.db); unreadable != nil {
+			return nil
+		}
 		// Read the channel to its end. Otherwise, the goroutine that checks the
 		// file would block.
 		for err := range t.Check() {
@@ -66,6 +70,9 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if unreadable != nil {
+		return []string{unreadable.Error()}, nil
 	}
 	err = s.db.View(func(t *bbolt.Tx) error {
 		head, err := prunedHead(t)

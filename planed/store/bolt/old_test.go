@@ -25,7 +25,7 @@ import (
 )
 
 // old unpacks a store that an old planed wrote.
-func old(t *testing.T, name string) string {
+func old(t testing.TB, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", name+".gz"))
 	if err != nil {

@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store"
+)
+
+// checkDamaged is planed check for a store that does not open. It names what can be saved.
+func checkDamaged(c *command.Call, damage *store.DamagedError) error {
+	dir := filepath.Dir(damage.Path)
+	r, err := datadir.Salvage(dir, io.Discard)
+	if err != nil {
+		return errors.Join(damage, err)
+	}
+	if c.WantsJSON() {
+		if err := c.Print(admin.Report{Schema: admin.SchemaReport, Problems: []string{damage.Error()}}); err != nil {
+			return err
+		}
+	}
+	f := fault.New(fault.Failure, "inconsistent", "%w", damage)
+	const rest = "keys and certificates are in other files, and everything else must come from a backup"
+	if r.FirstEntry == 0 {
+		return f.WithHint("no audit entry can be saved\n%s: see planed help restore", rest)
+	}
+	return f.WithHint("%s:\n  planed audit export --data %s %s\n%s:\n  planed restore --data %[2]s --replay-audit %[3]s BACKUP",
+		remainsWords(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
+}
+
+func remainsWords(r store.Remains) string {
+	words := fmt.Sprintf("the audit entries %d to %d can be saved", r.FirstEntry, r.LastEntry)
+	if r.LostEnd {
+		return words + ", but later ones are possibly lost, with their deletions and locks"
+	}
+	return words + ", up to the end of the log"
+}
+
+// exportDamaged is planed audit export for a store that does not open.
+func exportDamaged(c *command.Call, damage *store.DamagedError) error {
+	return showExport(c, func(w io.Writer) error {
+		r, err := datadir.Salvage(filepath.Dir(damage.Path), w)
+		if err != nil {
+			return err
+		}
+		if r.FirstEntry == 0 {
+			return damage
+		}
+		c.Notef("the store is damaged: %s", remainsWords(r))
+		return nil
+	})
+}

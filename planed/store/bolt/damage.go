@@ -1,0 +1,116 @@
+package bolt
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"syscall"
+	"time"
+
+	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/store"
+)
+
+// openFile opens the file with bbolt and explains its errors.
+func openFile(path string, readOnly bool) (*bbolt.DB, error) {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly})
+	switch {
+	case err == nil:
+		return db, nil
+	case errors.Is(err, bolterrors.ErrTimeout):
+		return nil, fmt.Errorf("cannot open the store: another process uses %s", path)
+	case errors.Is(err, bolterrors.ErrVersionMismatch):
+		return nil, &store.NewerError{Path: path, Has: formatPruned + 1, Max: formatPruned}
+	case !readOnly || errors.As(err, new(syscall.Errno)):
+		return nil, fmt.Errorf("cannot open the store: %w", err)
+	}
+	return nil, &store.DamagedError{Path: path, Problem: fmt.Sprintf("its header is unreadable (%s)", err)}
+}
+
+// closedFile surveys a file that no process has open for writing. Damage is a *store.DamagedError.
+func (s *survey) closedFile(path string) error {
+	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would turn the file into a new store
+		return &store.DamagedError{Path: path, Problem: "it is empty"}
+	}
+	db, err := openFile(path, true) // bbolt locks the file, and reads only the meta pages
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return s.fileOf(db)
+}
+
+// fileOf surveys the file of an open database. Damage is a *store.DamagedError.
+func (s *survey) fileOf(db *bbolt.DB) error {
+	f, err := os.Open(db.Path())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	s.file, s.size, s.pageSize = f, uint64(st.Size()), uint64(db.Info().PageSize)
+	if s.run(); s.problem != "" {
+		return &store.DamagedError{Path: db.Path(), Problem: s.problem}
+	}
+	return nil
+}
+
+// Salvage finds the newest audit entries of a damaged file that form a valid chain, and writes them
+// to w, one per line. It does not change the file.
+func Salvage(path string, w io.Writer) (store.Remains, error) {
+	var r store.Remains
+	err := chains(path, &r, func([]byte) {})
+	if err != nil || r.FirstEntry == 0 {
+		return r, err
+	}
+	out := bufio.NewWriter(w) // it keeps the first error for Flush
+	var at store.Remains
+	err = chains(path, &at, func(entry []byte) {
+		if at.FirstEntry == r.FirstEntry {
+			out.Write(entry)
+			out.WriteByte('\n')
+		}
+	})
+	return r, errors.Join(err, out.Flush())
+}
+
+// chains calls f for each audit entry whose hash is right. During the call, r describes the chain
+// that ends with this entry.
+func chains(path string, r *store.Remains, f func(entry []byte)) error {
+	var head wire.AuditHead
+	s := survey{
+		gap: func(bucket string) { r.LostEnd = r.LostEnd || bucket == string(bucketAudit) },
+		record: func(bucket string, value []byte) {
+			if bucket != string(bucketAudit) {
+				return
+			}
+			e, err := decodeEntry(value)
+			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
+			if err == nil {
+				_, err = audit.Next(before, e)
+			}
+			if r.LostEnd = err != nil; r.LostEnd {
+				return
+			}
+			if r.FirstEntry == 0 || before != head {
+				r.FirstEntry = e.Seq
+			}
+			r.LastEntry, head = e.Seq, audit.Head(e)
+			f(value)
+		},
+	}
+	if err := s.closedFile(path); err != nil && !errors.As(err, new(*store.DamagedError)) {
+		return err
+	}
+	r.LostEnd = r.LostEnd || s.lostHeader
+	return nil
+}

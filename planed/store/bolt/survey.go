@@ -1,0 +1,229 @@
+package bolt
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"slices"
+)
+
+// The layout of a bbolt file, version 2 (go.etcd.io/bbolt/internal/common).
+const (
+	// headerSize is the size of a page header, of an element and of a bucket header, in bytes.
+	headerSize = 16
+	metaSize   = 64 // the last 8 bytes are the checksum of the others
+
+	branchPage    = 0x01
+	leafPage      = 0x02
+	freelistPage  = 0x10
+	bucketElement = 0x01
+
+	longFreelist = 0xffff // with this count, the first word of a free list is the real count
+	noFreelist   = ^uint64(0)
+	maxDepth     = 64 // far more than a real tree has
+)
+
+// survey reads the pages of a bbolt file without trusting them.
+//
+// bbolt maps its file into memory and follows every number in it. A short file ends the process with
+// SIGBUS, a bad page with a panic, and a cycle of pages with a stack overflow, which no program can
+// recover from. So bbolt gets a file only after a survey has shown that
+//
+//   - every page of the tree is in the file, and every element is in its page,
+//   - no page is used twice, or is both used and free,
+//   - the keys of each bucket ascend.
+//
+// Pages have no checksums, so a survey does not notice a changed value. The file must not change
+// during a survey.
+type survey struct {
+	file           io.ReaderAt
+	size, pageSize uint64 // in bytes
+	// record gets each readable value, and gap is called in place of unreadable values. Both can be nil.
+	record func(bucket string, value []byte)
+	gap    func(bucket string)
+
+	problem    string           // the first damage, or ""
+	lostHeader bool             // one of the two meta pages is unreadable, possibly the newer one
+	taken      []bool           // by page number
+	buffers    [maxDepth][]byte // one for each level of the tree
+}
+
+// subtree is the state of a survey in one bucket.
+type subtree struct {
+	name  string // "" for the list of buckets
+	last  []byte // the last key
+	floor []byte // the last key of a branch
+}
+
+func (s *survey) found(format string, args ...any) {
+	if s.problem == "" {
+		s.problem = fmt.Sprintf(format, args...)
+	}
+}
+
+func (s *survey) run() {
+	meta := s.newestMeta()
+	if meta == nil {
+		s.found("its header is unreadable")
+		return
+	}
+	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
+	if pages > s.size/s.pageSize {
+		s.found("it has only %d of %d bytes", s.size, pages*s.pageSize)
+	}
+	s.taken = make([]bool, min(pages, s.size/s.pageSize))
+	s.walk(&subtree{}, root, 0)
+	if freelist != noFreelist && !s.takeFree(s.page(freelist, 0)) {
+		s.found("the list of free pages is wrong")
+	}
+}
+
+// newestMeta returns the meta page that bbolt uses, without the page header. One unreadable meta page
+// is no damage, because a crash can leave one.
+func (s *survey) newestMeta() (newest []byte) {
+	for n := range uint64(2) {
+		b := make([]byte, headerSize+metaSize)
+		_, err := s.file.ReadAt(b, int64(n*s.pageSize))
+		meta, sum := b[headerSize:], fnv.New64a()
+		sum.Write(meta[:metaSize-8])
+		if err != nil || sum.Sum64() != u64(meta[metaSize-8:]) {
+			s.lostHeader = true
+		} else if newest == nil || u64(meta[48:]) > u64(newest[48:]) {
+			newest = meta
+		}
+	}
+	return newest
+}
+
+// take marks a page as used. It returns false if the page does not exist or is used already.
+func (s *survey) take(id uint64) bool {
+	if id < 2 || id >= uint64(len(s.taken)) || s.taken[id] {
+		return false
+	}
+	s.taken[id] = true
+	return true
+}
+
+// page takes and reads a page with its overflow pages. It returns nil if that fails.
+func (s *survey) page(id uint64, depth int) []byte {
+	if depth >= maxDepth {
+		return nil
+	}
+	b := s.buffers[depth][:0]
+	for n := uint64(0); n == 0 || n <= u32(b[12:]); n++ {
+		if !s.take(id + n) {
+			return nil
+		}
+		b = slices.Grow(b, int(s.pageSize))[:(n+1)*s.pageSize]
+		if _, err := s.file.ReadAt(b[n*s.pageSize:], int64((id+n)*s.pageSize)); err != nil {
+			s.found("%s", err)
+			return nil
+		}
+		if u64(b) != id || id+u32(b[12:]) >= uint64(len(s.taken)) {
+			return nil
+		}
+	}
+	s.buffers[depth] = b
+	return b
+}
+
+func (s *survey) takeFree(page []byte) bool {
+	if page == nil || u16(page[8:]) != freelistPage {
+		return false
+	}
+	count, ids := u16(page[10:]), page[headerSize:]
+	if count == longFreelist {
+		count, ids = u64(ids), ids[8:]
+	}
+	for ; count > 0; count, ids = count-1, ids[8:] {
+		if len(ids) < 8 || !s.take(u64(ids)) {
+			return false
+		}
+	}
+	return true
+}
+
+// walk reads a page and all pages below it. It continues after damage.
+func (s *survey) walk(t *subtree, id uint64, depth int) {
+	if page := s.page(id, depth); !s.branch(t, page, depth) && !s.leaf(t, page, depth) {
+		s.lost(t, fmt.Sprintf("page %d", id))
+	}
+}
+
+func (s *survey) lost(t *subtree, part string) {
+	if t.name != "" {
+		part += fmt.Sprintf(" of the table %.40q", t.name)
+	}
+	s.found("%s is unreadable", part)
+	if s.gap != nil {
+		s.gap(t.name)
+	}
+}
+
+// elements returns the number of elements in a page, if it is a page of this kind.
+func elements(page []byte, kind uint64) (count uint64, ok bool) {
+	if len(page) < headerSize || u16(page[8:]) != kind {
+		return 0, false
+	}
+	count = u16(page[10:])
+	return count, (1+count)*headerSize <= uint64(len(page))
+}
+
+func (s *survey) branch(t *subtree, page []byte, depth int) bool {
+	count, ok := elements(page, branchPage)
+	for i := uint64(1); ok && i <= count; i++ {
+		e := page[i*headerSize:]
+		start, end := u32(e), u32(e)+u32(e[4:])
+		if end > uint64(len(e)) || !t.follows(e[start:end]) {
+			return false
+		}
+		t.floor = append(t.floor[:0], e[start:end]...)
+		s.walk(t, u64(e[8:]), depth+1)
+	}
+	return ok && count > 0
+}
+
+func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
+	count, ok := elements(page, leafPage)
+	for i := uint64(1); ok && i <= count; i++ {
+		e := page[i*headerSize:]
+		start := u32(e[4:])
+		middle := start + u32(e[8:])
+		end := middle + u32(e[12:])
+		if end > uint64(len(e)) || !t.follows(e[start:middle]) {
+			return false
+		}
+		t.last = append(t.last[:0], e[start:middle]...)
+		switch value := e[middle:end]; {
+		case u32(e)&bucketElement != 0:
+			s.bucket(&subtree{name: string(t.last)}, value, depth+1)
+		case t.name == "":
+			return false
+		case s.record != nil:
+			s.record(t.name, value)
+		}
+	}
+	return ok
+}
+
+// bucket reads a bucket. A small bucket has the root page 0, and its only leaf follows its header.
+func (s *survey) bucket(t *subtree, value []byte, depth int) {
+	switch {
+	case len(value) < headerSize || depth >= maxDepth:
+		s.lost(t, "the header")
+	case u64(value) != 0:
+		s.walk(t, u64(value), depth)
+	case !s.leaf(t, value[headerSize:], depth):
+		s.lost(t, "the content")
+	}
+}
+
+func (t *subtree) follows(key []byte) bool {
+	return bytes.Compare(key, t.last) > 0 && bytes.Compare(key, t.floor) >= 0
+}
+
+func u16(b []byte) uint64 { return uint64(binary.NativeEndian.Uint16(b)) }
+func u32(b []byte) uint64 { return uint64(binary.NativeEndian.Uint32(b)) }
+func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
