@@ -105,7 +105,7 @@ func TestExecCommand(t *testing.T) { // R33, R34
 		{args: []string{"exec", "box", "--", "sh", "-c", "echo out; echo err >&2; exit 7"}, out: "out\n", errOut: "err\n", exit: 7},
 		{args: []string{"exec", "box", "--", "cat"}, stdin: "not passed on"},
 		{args: []string{"exec", "-i", "box", "--", "cat"}, stdin: "passed on", out: "passed on"},
-		{args: []string{"exec", "box", "--env", "A=1,2", "--env-file", env, "--", "sh", "-c", `echo "$A|$FROM_FILE"`}, out: "1,2|a b=c\n"},
+		{args: []string{"exec", "box", "--env", "A=1,2 ", "--env-file", env, "--", "sh", "-c", `echo "$A|$FROM_FILE"`}, out: "1,2 |a b=c\n"},
 		{args: []string{"exec", "box", "--", "kill -9 me"}, errOut: "fleet: box: kill -9 me: executable file not found in $PATH\nhint: fleet starts the command without a shell; to use one:\n      fleet exec box -- sh -c 'kill -9 me'\n", exit: 127},
 		{args: []string{"exec", "box", "--", "sh", "-c", "kill -9 $$"}, exit: 137},
 		{args: []string{"exec", "box", "--dir", "", "--", "pwd"}, errOut: "fleet: --dir is empty\n", exit: 2},

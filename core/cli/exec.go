@@ -48,7 +48,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal; includes -i"},
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
 			workspaceFlag(), dirFlag(),
-			&ufcli.StringSliceFlag{Name: "env", Usage: "set the environment variable `K=V`; may be given more than once"},
+			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
 			&ufcli.StringFlag{Name: "env-file", Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
 			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "continue `SESSION@OFFSET`, which this command started"},

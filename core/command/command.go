@@ -8,7 +8,6 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -362,7 +361,7 @@ func asExit(err error, target **Exit) bool {
 	return ok
 }
 
-// invoke runs the command through urfave/cli, which parses the values of the flags.
+// invoke checks the arguments, reads the flags and the configuration, and runs the command.
 func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	leaf := inv.leaf
 	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
@@ -378,41 +377,19 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 			return err
 		}
 	}
-	var ran error
-	app := &cli.App{
-		Name: a.Name, HideHelp: true, HideVersion: true,
-		DisableSliceFlagSeparator: true,
-		// The library prints its own help with a usage error. Its output is discarded, and report()
-		// prints the error instead.
-		Writer: io.Discard, ErrWriter: io.Discard,
-		Reader:         std.Stdin,
-		Flags:          inv.flags,
-		ExitErrHandler: func(*cli.Context, error) {},
-		OnUsageError: func(_ *cli.Context, err error, _ bool) error {
-			return fault.Usagef("%s", misuse(err, inv.flags)).WithHint("usage: %s", a.usageLine(inv))
-		},
-		Action: func(cc *cli.Context) error {
-			call := &Call{Context: cc, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals,
-				Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
-			for name, value := range config {
-				if known(inv.flags, name) && !cc.IsSet(name) {
-					if err := cc.Set(name, value); err != nil {
-						return fault.Usagef("configuration: %s", unfit(name, err.Error()))
-					}
-					call.config[name] = true
-				}
+	values, err := inv.parseFlags(ctx)
+	if err != nil {
+		return fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
+	}
+	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals,
+		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
+	for name, value := range config {
+		if known(inv.flags, name) && !values.IsSet(name) {
+			if err := values.Set(name, value); err != nil {
+				return fault.Usagef("configuration: %s", unfit(name, err.Error()))
 			}
-			ran = leaf.Run(cc.Context, call)
-			return nil
-		},
-	}
-	if err := app.RunContext(ctx, append([]string{a.Name}, inv.normal...)); err != nil {
-		// Every error that occurs before the command runs is a usage error.
-		var f *fault.Error
-		if errors.As(err, &f) {
-			return err
+			call.config[name] = true
 		}
-		return fault.Usagef("%s", misuse(err, inv.flags)).WithHint("usage: %s", a.usageLine(inv))
 	}
-	return ran
+	return leaf.Run(ctx, call)
 }

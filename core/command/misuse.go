@@ -11,17 +11,10 @@ import (
 // misuse turns an error of urfave/cli into a message in which flags look as people type them, such
 // as --name.
 func misuse(err error, flags []cli.Flag) string {
-	dashed := func(name string) string {
-		if len(name) == 1 {
-			return "-" + name
-		}
-		return "--" + name
-	}
 	// The expressions are compiled here and not at program start, because only usage
 	// errors need them.
 	badValue := regexp.MustCompile(`^invalid (?:boolean )?value (".*") for (?:flag )?-([^ :]+): (.*)$`)
 	badVariable := regexp.MustCompile(`^could not parse (".*") (?:as \w+ value )?from environment variable "(\w+)" (?:as value )?for flag ([^ :]+): (.*)$`)
-	missing := regexp.MustCompile(`^Required flags? "(.*)" not set$`)
 	text := err.Error()
 	wrong := func(shown, value, name, why string) string {
 		if why != "parse error" && why != "value out of range" && !strings.HasPrefix(why, "strconv.") {
@@ -35,14 +28,15 @@ func misuse(err error, flags []cli.Flag) string {
 	if m := badVariable.FindStringSubmatch(text); m != nil {
 		return wrong(m[2], m[1], m[3], m[4])
 	}
-	if m := missing.FindStringSubmatch(text); m != nil {
-		names := strings.Split(m[1], ", ")
-		for i := range names {
-			names[i] = dashed(names[i])
-		}
-		return are(names) + " missing"
-	}
 	return text
+}
+
+// dashed returns the name of a flag as people type it.
+func dashed(name string) string {
+	if len(name) == 1 {
+		return "-" + name
+	}
+	return "--" + name
 }
 
 // unfit returns the message for an invalid value: the name of the flag, variable or key, and the

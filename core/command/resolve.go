@@ -242,7 +242,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 			return 0, fault.Usagef("unknown flag -%s", name)
 		}
 		if isBool(f) {
-			inv.normal = append(inv.normal, "--"+f.Names()[0])
+			inv.normal = append(inv.normal, "--"+namesOf(f)[0])
 			continue
 		}
 		value := letters[i+len(name):]
@@ -252,7 +252,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 }
 
 func (inv *invocation) take(f cli.Flag, shown, value string, given bool, args []string) (int, error) {
-	name := "--" + f.Names()[0]
+	name := "--" + namesOf(f)[0]
 	switch {
 	case given:
 		inv.normal = append(inv.normal, name+"="+value)
@@ -270,7 +270,7 @@ func (inv *invocation) take(f cli.Flag, shown, value string, given bool, args []
 
 func lookup(flags []cli.Flag, name string) cli.Flag {
 	for _, f := range flags {
-		for _, n := range f.Names() {
+		for _, n := range namesOf(f) {
 			if n == name {
 				return f
 			}
