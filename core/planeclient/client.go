@@ -159,8 +159,13 @@ func (c *Client) do(ctx context.Context, method, path string, in, out any) error
 		}
 		return c.unreadable(ctx, resp, err)
 	}
+	readEnd(resp.Body)
 	return c.checkComplete(out)
 }
+
+// readEnd reads the few bytes that follow the JSON document of a response. net/http keeps the
+// connection for the next request only if the response was read to its end.
+func readEnd(body io.Reader) { io.CopyN(io.Discard, body, 64) }
 
 // ask is like do, but returns the response as a T.
 func ask[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {

@@ -42,8 +42,11 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	if t := k.by[key]; t != nil {
 		return t, true
 	}
-	if len(k.by) >= maxConnections {
-		return create(), false
+	if len(k.by) >= maxConnections { // most entries are outdated by now, and the others are created again
+		for _, t := range k.by {
+			t.CloseIdleConnections()
+		}
+		clear(k.by)
 	}
 	if k.by == nil {
 		k.by = map[string]*http.Transport{}

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
@@ -44,5 +46,44 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 	}
 	if ask(SystemRoots, "four") == nil {
 		t.Error("a connection was used that other root certificates have verified")
+	}
+}
+
+// A long list comes in chunks. The last, empty chunk can arrive after the end of the document.
+func TestConnectionStaysOpenAfterList(t *testing.T) {
+	from, read := make(chan string, 2), make(chan struct{}, 2)
+	url, authority := fakePlane(t, func(w http.ResponseWriter, r *http.Request) {
+		from <- r.RemoteAddr
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: "m_" + strings.Repeat("a", 26)}}})
+		w.(http.Flusher).Flush()
+		select {
+		case <-read:
+		case <-r.Context().Done():
+		}
+	})
+	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for range 2 {
+		if _, err := c.EachMachine(t.Context(), wire.MachineFilter{}, func(wire.Machine, int) error { read <- struct{}{}; return nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if first, second := <-from, <-from; first != second {
+		t.Errorf("the lists came over two connections: %s and %s", first, second)
+	}
+}
+
+func TestOldPlanesMakeRoomForNewOnes(t *testing.T) {
+	var kept Connections
+	ctx, create := kept.With(t.Context()), func() *http.Transport { return &http.Transport{} }
+	for i := range 3 * maxConnections {
+		first, _ := transport(ctx, strconv.Itoa(i), "", create)
+		if second, _ := transport(ctx, strconv.Itoa(i), "", create); first != second || len(kept.by) > maxConnections {
+			t.Fatalf("plane %d: shared: %v; %d planes are kept", i, first == second, len(kept.by))
+		}
 	}
 }

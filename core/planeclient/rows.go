@@ -96,6 +96,7 @@ func rows[T any](ctx context.Context, c *Client, path, field string, head any, e
 	if _, err := dec.Token(); err != nil {
 		return fail(err)
 	}
+	readEnd(resp.Body)
 	return c.checkComplete(head)
 }
 
