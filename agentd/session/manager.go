@@ -22,7 +22,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +73,7 @@ type Manager struct {
 	foundOpen  bool                // maybeAlive includes the sessions that existed before this process started
 	alone      *alone              // the session that must run alone, or nil
 	children   children
+	exited     atomic.Pointer[map[string]*exited] // the ended sessions of the last List, by ID; the map is never changed
 
 	sweeping   atomic.Bool
 	lastSweep  atomic.Int64 // when the last sweep began, Unix nanoseconds
@@ -161,35 +161,6 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 		s.State = wire.SessionUnclear
 	}
 	return s
-}
-
-// List describes all sessions, the newest first.
-func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
-	ids, err := m.ids()
-	if err != nil {
-		return nil, err
-	}
-	out := make([]wire.Session, 0, len(ids))
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	gate := make(chan struct{}, 16)
-	for _, id := range ids {
-		r, err := m.load(id)
-		if err != nil {
-			continue // the session is just being created or removed
-		}
-		gate <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-gate }()
-			s := m.describe(ctx, r)
-			mu.Lock()
-			out = append(out, *s)
-			mu.Unlock()
-		})
-	}
-	wg.Wait()
-	sort.Slice(out, func(i, j int) bool { return out[i].StartedAt.After(out[j].StartedAt.Time) })
-	return out, nil
 }
 
 func (m *Manager) ids() ([]string, error) {

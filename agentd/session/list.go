@@ -1,0 +1,77 @@
+package session
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/wire"
+)
+
+// maxQueries is how many session hosts List asks at the same time.
+const maxQueries = 16
+
+// exited is the description of a session that has ended. It stays valid as long as the session's exit
+// file is the same, because the session host writes that file last and only once.
+type exited struct {
+	session wire.Session
+	written time.Time // the modification time of the exit file
+}
+
+// List describes all sessions, the newest first. Most sessions have ended, so List keeps their
+// descriptions for the next call.
+func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
+	ids, err := m.ids()
+	if err != nil {
+		return nil, err
+	}
+	var before map[string]*exited
+	if p := m.exited.Load(); p != nil {
+		before = *p
+	}
+	ended := make(map[string]*exited, len(ids))
+	out := make([]wire.Session, len(ids))
+	machine := m.Machine()
+	var wg sync.WaitGroup
+	gate := make(chan struct{}, maxQueries)
+	for i, id := range ids {
+		if e := m.describeExited(ctx, id, before[id]); e != nil {
+			ended[id], out[i] = e, e.session
+			out[i].Machine = machine // the ID changes if the machine is admitted again
+			continue
+		}
+		gate <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-gate }()
+			if s, err := m.Get(ctx, id); err == nil { // Get fails while the session is being created or removed
+				out[i] = *s
+			}
+		})
+	}
+	wg.Wait()
+	m.exited.Store(&ended)
+	out = slices.DeleteFunc(out, func(s wire.Session) bool { return s.ID == "" })
+	slices.SortFunc(out, func(a, b wire.Session) int { return b.StartedAt.Compare(a.StartedAt.Time) })
+	return out, nil
+}
+
+// describeExited describes a session that has ended, and returns nil for any other session. known is
+// the result of an earlier call, or nil.
+func (m *Manager) describeExited(ctx context.Context, id string, known *exited) *exited {
+	st, err := os.Lstat(filepath.Join(m.Dir, id, shim.ExitFile))
+	if err != nil {
+		return nil
+	}
+	if known != nil && known.written.Equal(st.ModTime()) {
+		return known
+	}
+	s, err := m.Get(ctx, id)
+	if err != nil || s.Exit == nil {
+		return nil
+	}
+	return &exited{*s, st.ModTime()}
+}

@@ -1,0 +1,51 @@
+package session
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestListShowsNoOutdatedSessions(t *testing.T) {
+	machine := "first"
+	m := &Manager{Dir: t.TempDir(), Machine: func() string { return machine }}
+	id := wire.NewSessionID()
+	dir := filepath.Join(m.Dir, id)
+	end := func(code int) {
+		t.Helper()
+		exit, at := filepath.Join(dir, shim.ExitFile), time.Unix(int64(code), 0)
+		err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700),
+			os.WriteFile(filepath.Join(dir, recordFile), fmt.Appendf(nil, `{"id":%q}`, id), 0o600),
+			os.WriteFile(exit, fmt.Appendf(nil, `{"code":%d}`, code), 0o600), os.Chtimes(exit, at, at))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(when, want string) {
+		t.Helper()
+		list, err := m.List(t.Context())
+		got := ""
+		for _, s := range list {
+			got += fmt.Sprintf("%s %d", s.Machine, s.Exit.Code)
+		}
+		if err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", when, got, err, want)
+		}
+	}
+	end(1)
+	expect("at first", "first 1")
+	machine = "second"
+	expect("after a new admission", "second 1")
+	end(2)
+	expect("after another session with the same ID", "second 2")
+	if err := os.RemoveAll(dir); err != nil {
+		t.Fatal(err)
+	}
+	expect("after the session was deleted", "")
+}
