@@ -73,6 +73,9 @@ const (
 	// bulk is the minimum length of output, in bytes, that fleet moves from the pipe to its
 	// destination without reading it. Shorter output is read and written.
 	bulk = 16 << 10
+	// pipeSize is the size of the pipe for a command with much output, in bytes. fleet-host can then
+	// write a whole batch of output without waiting for fleet.
+	pipeSize = 512 << 10
 	// keptInput is how much of the last input fleet keeps for fleet-front, in bytes. It is more than
 	// the session can lack when fleet-host ends: the window of a session (frame.Window), and the input
 	// that was on its way there.
@@ -108,10 +111,11 @@ type attempt struct {
 	stdin, stdout, stderr *os.File
 	widen                 func()
 
-	session string
-	begun   atomic.Bool
-	at      int64         // the offset of the next byte of the session's output
-	failed  syscall.Errno // the error of a failed write
+	session  string
+	begun    atomic.Bool
+	at       int64         // the offset of the next byte of the session's output
+	failed   syscall.Errno // the error of a failed write
+	enlarged bool          // the pipe has the size pipeSize
 
 	reading sync.Mutex // held while standard input is read
 	read    int64      // how many bytes of standard input were read
@@ -354,6 +358,10 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 	to := a.stderr
 	if kind == Stdout {
 		to = a.stdout
+	}
+	if n >= bulk && a.at > pipeSize && !a.enlarged {
+		a.enlarged = true
+		enlarge(int(a.pipe), pipeSize)
 	}
 	for n > 0 {
 		if n >= bulk && kind != Notice && a.failed == 0 {

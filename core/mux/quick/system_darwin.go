@@ -51,3 +51,6 @@ func peerUID(fd int) (int, error) {
 	}
 	return int(cred.uid), nil
 }
+
+// enlarge does nothing, because this system chooses the size of a pipe itself.
+func enlarge(int, int) {}

@@ -30,3 +30,8 @@ func await(fd int) {
 func move(from, to int, n int64) (int64, error) {
 	return syscall.Splice(from, nil, to, nil, int(min(n, 1<<20)), 0)
 }
+
+// enlarge gives a pipe room for n bytes. It ignores errors, because a small pipe works too.
+func enlarge(pipe, n int) {
+	syscall.Syscall(syscall.SYS_FCNTL, uintptr(pipe), syscall.F_SETPIPE_SZ, uintptr(n))
+}
