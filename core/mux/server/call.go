@@ -90,7 +90,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 		c.hangUp()
 		cancel()
 	})
-	exit, ok := s.runs(ctx, c)
+	exit, ok := s.runGuarded(ctx, c)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.begun && ok {
@@ -99,9 +99,9 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runs calls Config.Run. If Run panics, runs returns ok=false. A panic therefore ends only this
+// runGuarded calls Config.Run. If Run panics, runGuarded returns ok=false. A panic therefore ends only this
 // command in fleet-host, and fleet-front runs or continues it.
-func (s *Server) runs(ctx context.Context, c *Call) (exit int, ok bool) {
+func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		if !ok {
 			recover()
@@ -214,7 +214,7 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 	if h.Op != mux.OpStream && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
-	a := &asker{server: c.server, call: c, given: route, hello: h}
+	a := &requester{server: c.server, call: c, given: route, hello: h}
 	far, m, leave, err := a.reach(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -231,9 +231,9 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 // to resolve the alias.
 func (c *Call) Connected(alias string) bool {
 	c.server.mu.Lock()
-	ways := c.server.list()
+	conns := c.server.list()
 	c.server.mu.Unlock()
-	return slices.ContainsFunc(ways, func(w *way) bool {
+	return slices.ContainsFunc(conns, func(w *sharedConn) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.live() != nil && w.route.Target.Alias == alias

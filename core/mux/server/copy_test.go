@@ -105,7 +105,7 @@ func ordering(t *testing.T, agents func(net.Conn) error) *net.UnixConn {
 		})
 	}
 	near, far := unixPair(t)
-	a := &asker{server: g.server, conn: far}
+	a := &requester{server: g.server, conn: far}
 	wg.Go(func() {
 		defer far.Close()
 		a.ordered(context.Background(), g, far)

@@ -77,8 +77,8 @@ const (
 	acceptAgain = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
-	// maxWays limits the number of connections.
-	maxWays = 256
+	// maxConns limits the number of connections.
+	maxConns = 256
 	// tickEvery is how often the server checks its connections.
 	tickEvery = 5 * time.Second
 )
@@ -87,21 +87,21 @@ const (
 type Server struct {
 	Config
 
-	mu       sync.Mutex
-	ways     map[string]*way
-	clients  int
-	lastUsed time.Time
-	copies   int // the number of copies that are running, started with OpCopy
-	retired  bool
-	stop     context.CancelFunc
-	deaf     func() error  // closes the listener
-	quiet    chan struct{} // closed when a retired server has no clients any more
-	wg       sync.WaitGroup
+	mu            sync.Mutex
+	conns         map[string]*sharedConn
+	clients       int
+	lastUsed      time.Time
+	copies        int // the number of copies that are running, started with OpCopy
+	retired       bool
+	stop          context.CancelFunc
+	closeListener func() error  // closes the listener
+	drained       chan struct{} // closed when a retired server has no clients any more
+	wg            sync.WaitGroup
 }
 
 // New returns a server. Serve starts it.
 func New(c Config) *Server {
-	return &Server{Config: c, ways: map[string]*way{}, lastUsed: time.Now(), quiet: make(chan struct{})}
+	return &Server{Config: c, conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
 }
 
 // Serve serves clients until the context ends, the server was idle for too long, or a
@@ -111,10 +111,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.stop = cancel
-	s.deaf = sync.OnceValue(l.Close)
-	stop := context.AfterFunc(ctx, func() { s.deaf() })
+	s.closeListener = sync.OnceValue(l.Close)
+	stop := context.AfterFunc(ctx, func() { s.closeListener() })
 	defer stop()
-	s.wg.Go(func() { s.look(ctx) })
+	s.wg.Go(func() { s.maintain(ctx) })
 	slots := make(chan struct{}, maxClients)
 	var err error
 	for {
@@ -147,7 +147,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		// The socket is removed, so no new client can connect. The current clients are served until they
 		// disconnect.
 		select {
-		case <-s.quiet:
+		case <-s.drained:
 		case <-ctx.Done():
 		}
 		err = nil
@@ -157,10 +157,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 	cancel()
 	s.mu.Lock()
-	ways := s.ways
-	s.ways = map[string]*way{}
+	conns := s.conns
+	s.conns = map[string]*sharedConn{}
 	s.mu.Unlock()
-	for _, w := range ways {
+	for _, w := range conns {
 		w.drop("")
 	}
 	s.end()
@@ -202,15 +202,15 @@ func (s *Server) enter(n int) {
 	s.clients += n
 	s.lastUsed = time.Now()
 	if s.retired && s.clients == 0 {
-		s.endQuiet()
+		s.markDrained()
 	}
 }
 
-func (s *Server) endQuiet() {
+func (s *Server) markDrained() {
 	select {
-	case <-s.quiet:
+	case <-s.drained:
 	default:
-		close(s.quiet)
+		close(s.drained)
 	}
 }
 
@@ -234,9 +234,9 @@ func (s *Server) retire() bool {
 		return false
 	}
 	s.retired = true
-	s.deaf()
+	s.closeListener()
 	if s.clients == 0 {
-		s.endQuiet()
+		s.markDrained()
 	}
 	return true
 }
@@ -256,7 +256,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}
-	a := &asker{server: s, conn: c, hello: h}
+	a := &requester{server: s, conn: c, hello: h}
 	switch h.Op {
 	case mux.OpStream, mux.OpToken:
 		a.stream(ctx)

@@ -146,7 +146,7 @@ func (p *spares) put(far net.Conn, err error) {
 	}
 }
 
-func (p *spares) air() {
+func (p *spares) refresh() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	kept := p.list[:0]

@@ -50,13 +50,13 @@ func TestOldSpareIsClosed(t *testing.T) {
 		var p spares
 		far := pair(&p)
 		time.Sleep(spareAge - time.Second)
-		p.air()
+		p.refresh()
 		if n := p.wanted(); n != maxSpares-1 {
 			t.Errorf("%d are wanted beside one that is good", n)
 		}
 		p.put(nil, errors.New("refused"))
 		time.Sleep(2 * time.Second)
-		p.air()
+		p.refresh()
 		if _, err := far.Read(make([]byte, 1)); err == nil {
 			t.Error("one that is too old was kept open")
 		}

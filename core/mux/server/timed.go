@@ -59,7 +59,7 @@ func (t *timed) Close() error {
 
 // limit is the deadline of the reads or of the writes. Callers set a later deadline before each
 // read. It would be slow to reset the timer each time, so set() leaves it running. When the timer
-// fires before the current deadline, ring() starts it again.
+// fires before the current deadline, expire() starts it again.
 type limit struct {
 	end func()
 
@@ -86,13 +86,13 @@ func (l *limit) arm() {
 	}
 	l.due = l.at
 	if left := time.Until(l.at); l.timer == nil {
-		l.timer = time.AfterFunc(left, l.ring)
+		l.timer = time.AfterFunc(left, l.expire)
 	} else {
 		l.timer.Reset(left)
 	}
 }
 
-func (l *limit) ring() {
+func (l *limit) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.due = time.Time{}

@@ -27,7 +27,7 @@ type Upkept struct {
 
 // upkeep starts Config.Upkeep in the background, once per connection. Serve waits until it has
 // ended. The caller holds g.mu.
-func (g *agent) upkeep(runs string) {
+func (g *agent) upkeep(runGuarded string) {
 	s := g.server
 	if s.Upkeep == nil || g.attended {
 		return
@@ -43,18 +43,18 @@ func (g *agent) upkeep(runs string) {
 			case <-ctx.Done():
 			}
 		})
-		s.Upkeep(ctx, Upkept{Hello: g.hello, Conn: g.conn, Runs: runs, Say: g.say,
+		s.Upkeep(ctx, Upkept{Hello: g.hello, Conn: g.conn, Runs: runGuarded, Say: g.sendOutput,
 			Status: func(ctx context.Context) (*wire.AgentStatus, error) {
 				client := agentclient.New(kept{g.reach, g})
 				defer client.Close()
 				return client.Status(ctx)
 			},
 			Busy: func() func() {
-				g.way.hold(1)
+				g.sharedConn.hold(1)
 				s.enter(1) // an update counts as a client, because a retired server ends when it has no clients
 				return func() {
 					s.enter(-1)
-					g.way.hold(-1)
+					g.sharedConn.hold(-1)
 				}
 			}})
 	})
@@ -70,7 +70,7 @@ func (k kept) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return k.agent.ownToken(ctx, renew)
 }
 
-func (g *agent) say(u wire.MuxUpdate, words string) {
+func (g *agent) sendOutput(u wire.MuxUpdate, words string) {
 	u.Machine, u.At = g.machine, wire.Time{Time: time.Now().UTC()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -95,14 +95,14 @@ func (g *agent) told(warning string) string {
 }
 
 // hold adds n to the number of background tasks that use the connection.
-func (w *way) hold(n int) {
+func (w *sharedConn) hold(n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.busy += n
 	w.used = time.Now()
 }
 
-func (w *way) isBusy() bool {
+func (w *sharedConn) isBusy() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.busy > 0

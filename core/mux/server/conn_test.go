@@ -142,9 +142,9 @@ func TestDroppedDialReturnsReason(t *testing.T) { // R32
 	ask(t, c, true)
 	<-begun
 	s.mu.Lock()
-	ways := s.list()
+	conns := s.list()
 	s.mu.Unlock()
-	for _, w := range ways {
+	for _, w := range conns {
 		w.drop("the login session at the plane ended")
 	}
 	if msg := refusal(t, c); !strings.Contains(msg, "the login session at the plane ended") {
@@ -181,9 +181,9 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 	first := connect()
 	ask(t, first, true)
 	<-said
-	late, deaf := connect(), connect()
+	late, older := connect(), connect()
 	ask(t, late, false)
-	askDeaf(t, deaf)
+	askDeaf(t, older)
 	for deadline := time.Now().Add(20 * time.Second); waiting(s) < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d wait", waiting(s))
@@ -196,7 +196,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 	if got := hears(first); got != "early late\nno way" {
 		t.Errorf("%q", got)
 	}
-	if msg := refusal(t, deaf); msg != "no way" { // an older fleet does not know Answer.Said, so it gets only the error
+	if msg := refusal(t, older); msg != "no way" { // an older fleet does not know Answer.Said, so it gets only the error
 		t.Errorf("%q", msg)
 	}
 }
@@ -205,7 +205,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 func waiting(s *Server) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, w := range s.ways {
+	for _, w := range s.conns {
 		w.mu.Lock()
 		if w.attempt != nil {
 			n += w.attempt.waiting
@@ -216,19 +216,19 @@ func waiting(s *Server) (n int) {
 }
 
 func TestSpeechIsLimited(t *testing.T) {
-	s := newSpeech()
-	s.Write(bytes.Repeat([]byte("a"), maxSpeech))
+	s := newDialOutput()
+	s.Write(bytes.Repeat([]byte("a"), maxDialOutput))
 	_, at, more := s.after(0)
-	s.settle()
+	s.markDialed()
 	s.Write([]byte("bc"))
 	<-more
-	if text, _, _ := s.after(at); string(text) != "bc" || len(s.text) != maxSpeech {
+	if text, _, _ := s.after(at); string(text) != "bc" || len(s.text) != maxDialOutput {
 		t.Errorf("%q of %d", text, len(s.text))
 	}
-	if text, _, _ := s.after(0); len(text) != maxSpeech || !bytes.HasSuffix(text, []byte("abc")) {
+	if text, _, _ := s.after(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
 		t.Errorf("%d bytes", len(text))
 	}
-	if got := s.unheard(); string(got) != "bc" {
+	if got := s.afterDial(); string(got) != "bc" {
 		t.Errorf("%q", got)
 	}
 }

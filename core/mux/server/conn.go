@@ -21,8 +21,8 @@ import (
 // touches a security key.
 const dialTimeout = 3 * time.Minute
 
-// way is the connection for one route. If the connection is lost, the next client dials it again.
-type way struct {
+// sharedConn is the connection for one route. If the connection is lost, the next client dials it again.
+type sharedConn struct {
 	server *Server
 	key    string
 	host   string // the SSH destination as the person typed it
@@ -33,9 +33,9 @@ type way struct {
 	dead    <-chan struct{}
 	trust   string // the mark that Config.Trusted returned last
 	attempt *attempt
-	said    *speech   // the output of the programs that made conn; no client has received what they wrote after the dial
-	failed  error     // why the connection is down, for mux.OpStatus
-	since   time.Time // when the connection entered its current state
+	output  *dialOutput // the output of the programs that made conn; no client has received what they wrote after the dial
+	failed  error       // why the connection is down, for mux.OpStatus
+	since   time.Time   // when the connection entered its current state
 	used    time.Time
 	clients int
 	busy    int // background tasks that use the connection
@@ -53,22 +53,22 @@ type attempt struct {
 	waiting int
 	cancel  context.CancelFunc
 	dropped string // why the dial was canceled while clients were waiting; empty: it was not
-	said    *speech
+	output  *dialOutput
 }
 
-// way returns the way for the route of a Hello, and increases its number of clients by one. If
+// sharedConn returns the shared connection for the route of a Hello, and increases its number of clients by one. If
 // there is none, it creates one.
-func (s *Server) way(h mux.Hello) (*way, error) {
+func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := s.ways[h.Key]
+	w := s.conns[h.Key]
 	if w == nil {
-		if len(s.ways) >= maxWays {
-			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", maxWays).WithHint("fleet mux stop closes them; use --no-mux to run the command without shared connections")
+		if len(s.conns) >= maxConns {
+			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", maxConns).WithHint("fleet mux stop closes them; use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
-		w = &way{server: s, key: h.Key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
-		s.ways[h.Key] = w
+		w = &sharedConn{server: s, key: h.Key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
+		s.conns[h.Key] = w
 	}
 	w.mu.Lock()
 	w.clients++
@@ -77,8 +77,8 @@ func (s *Server) way(h mux.Hello) (*way, error) {
 	return w, nil
 }
 
-// leave reduces the way's number of clients by one.
-func (w *way) leave() {
+// leave reduces the number of clients by one.
+func (w *sharedConn) leave() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.clients--
@@ -86,7 +86,7 @@ func (w *way) leave() {
 }
 
 // live returns the connection if it has not ended. The caller holds w.mu.
-func (w *way) live() *ssh.Conn {
+func (w *sharedConn) live() *ssh.Conn {
 	if w.conn == nil {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (w *way) live() *ssh.Conn {
 }
 
 // up returns a live connection. It dials if there is none.
-func (s *Server) up(ctx context.Context, w *way, a *asker) (*ssh.Conn, error) {
+func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn, error) {
 	w.mu.Lock()
 	if conn := w.live(); conn != nil {
 		if mark, ok := s.trusted(conn, w.route, w.trust); ok {
@@ -153,18 +153,18 @@ func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (s
 }
 
 // dial starts an attempt. The caller holds w.mu.
-func (s *Server) dial(w *way, a *asker) *attempt {
+func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
-	t := &attempt{done: make(chan struct{}), cancel: cancel, said: newSpeech()}
-	if w.said != nil {
-		t.said.Write(w.said.unheard()) // this output possibly explains why the last connection ended
-		w.said = nil
+	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
+	if w.output != nil {
+		t.output.Write(w.output.afterDial()) // this output possibly explains why the last connection ended
+		w.output = nil
 	}
 	w.attempt, w.since = t, time.Now()
 	route := w.route
 	s.wg.Go(func() { // this goroutine ends with the dial, which is canceled when no client waits for it any more
 		defer close(t.done)
-		conn, err := s.Dial(ctx, route, a.note, t.said)
+		conn, err := s.Dial(ctx, route, a.note, t.output)
 		mark := ""
 		if err == nil {
 			// A login can take minutes, and the person can remove the pin meanwhile.
@@ -199,8 +199,8 @@ func (s *Server) dial(w *way, a *asker) *attempt {
 			}
 			return
 		}
-		t.said.settle()
-		t.conn, w.conn, w.dead, w.said = conn, conn, conn.Done(), t.said
+		t.output.markDialed()
+		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
 		w.trust = mark
 		w.agents = map[agentKey]*agent{}
 	})
@@ -210,7 +210,7 @@ func (s *Server) dial(w *way, a *asker) *attempt {
 // discard closes the connection and its agents in the background. It closes the
 // connection first, because closing a stream of a lost connection can take long. The
 // caller holds w.mu.
-func (w *way) discard() {
+func (w *sharedConn) discard() {
 	conn, agents := w.conn, w.agents
 	if conn == nil && len(agents) == 0 {
 		return
@@ -230,7 +230,7 @@ func (w *way) discard() {
 }
 
 // drop closes the connection. If why is not empty, mux.OpStatus shows it as the reason.
-func (w *way) drop(why string) {
+func (w *sharedConn) drop(why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.attempt != nil {
@@ -245,13 +245,13 @@ func (w *way) drop(why string) {
 }
 
 // agent returns the agent for a Hello on a live connection. It creates the agent if there is none.
-func (s *Server) agent(w *way, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
+func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
 	k := agentKey{h.Plane, h.Machine, h.DataDir, h.Runtime}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := w.agents[k]
 	if g == nil || g.conn != conn {
-		g = &agent{server: s, conn: conn, machine: h.Machine, way: w, hello: h,
+		g = &agent{server: s, conn: conn, machine: h.Machine, sharedConn: w, hello: h,
 			reach: ssh.NewAgentSocket(conn, place.Dirs{Data: h.DataDir, Runtime: h.Runtime}, h.Machine, note)}
 		w.agents[k] = g
 	}
@@ -261,9 +261,9 @@ func (s *Server) agent(w *way, conn *ssh.Conn, h mux.Hello, note func(string, ..
 // forget closes the connections that were used for a plane.
 func (s *Server) forget(plane string) {
 	s.mu.Lock()
-	ways := s.list()
+	conns := s.list()
 	s.mu.Unlock()
-	for _, w := range ways {
+	for _, w := range conns {
 		w.mu.Lock()
 		used := false
 		for k := range w.agents {
@@ -276,13 +276,13 @@ func (s *Server) forget(plane string) {
 	}
 }
 
-// list returns the ways sorted by host. The caller holds s.mu.
-func (s *Server) list() []*way {
-	out := make([]*way, 0, len(s.ways))
-	for _, w := range s.ways {
+// list returns the connections sorted by host. The caller holds s.mu.
+func (s *Server) list() []*sharedConn {
+	out := make([]*sharedConn, 0, len(s.conns))
+	for _, w := range s.conns {
 		out = append(out, w)
 	}
-	slices.SortFunc(out, func(a, b *way) int {
+	slices.SortFunc(out, func(a, b *sharedConn) int {
 		return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.key, b.key))
 	})
 	return out
@@ -291,17 +291,17 @@ func (s *Server) list() []*way {
 // status describes the server and its connections.
 func (s *Server) status() *wire.Mux {
 	s.mu.Lock()
-	ways := s.list()
+	conns := s.list()
 	s.mu.Unlock()
 	m := s.Config.Status
 	m.Schema, m.Running, m.Connections = wire.SchemaMux, true, []wire.MuxConnection{}
-	for _, w := range ways {
+	for _, w := range conns {
 		m.Connections = append(m.Connections, w.status())
 	}
 	return &m
 }
 
-func (w *way) status() wire.MuxConnection {
+func (w *sharedConn) status() wire.MuxConnection {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.since.UTC()}, Clients: w.clients, Machines: []string{}}

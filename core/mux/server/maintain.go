@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// leap is a difference between the wall clock and the monotonic clock. If the wall clock
+	// minSleep is a difference between the wall clock and the monotonic clock. If the wall clock
 	// advances by this much more between two checks, this computer has slept.
-	leap = 10 * time.Second
-	// awake is the time limit for the answer when the server tests a connection after a sleep.
-	awake = 10 * time.Second
+	minSleep = 10 * time.Second
+	// aliveTimeout is the time limit for the answer when the server tests a connection after a sleep.
+	aliveTimeout = 10 * time.Second
 )
 
-// look checks the connections regularly. After a sleep, it tests each one, because timers
+// maintain checks the connections regularly. After a sleep, it tests each one, because timers
 // do not advance during a sleep. It closes connections that are unused or whose pins have
 // changed. It ends the server if nobody uses it or if clients cannot find it any more.
-func (s *Server) look(ctx context.Context) {
+func (s *Server) maintain(ctx context.Context) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	clocks := clocks{wall: func() time.Time { return time.Now().Round(0) }}
@@ -30,10 +30,10 @@ func (s *Server) look(ctx context.Context) {
 		}
 		slept := clocks.slept()
 		s.mu.Lock()
-		ways := s.list()
+		conns := s.list()
 		idle := s.Idle > 0 && s.clients == 0 && time.Since(s.lastUsed) > s.Idle
 		s.mu.Unlock()
-		idle = idle && !slices.ContainsFunc(ways, (*way).isBusy)
+		idle = idle && !slices.ContainsFunc(conns, (*sharedConn).isBusy)
 		if idle && s.retire() {
 			s.stop()
 			return
@@ -41,18 +41,18 @@ func (s *Server) look(ctx context.Context) {
 		if s.Reachable != nil && !s.Reachable() {
 			s.retire() // no new clients can connect; current clients are served until they disconnect
 		}
-		for _, w := range ways {
-			s.attend(w, slept)
+		for _, w := range conns {
+			s.checkConn(w, slept)
 		}
 	}
 }
 
-func (s *Server) attend(w *way, slept bool) {
+func (s *Server) checkConn(w *sharedConn, slept bool) {
 	w.mu.Lock()
 	conn, route, trust := w.live(), w.route, w.trust
 	unused := s.Idle > 0 && w.clients == 0 && w.busy == 0 && w.attempt == nil && time.Since(w.used) > s.Idle
 	for _, g := range w.agents {
-		g.air()
+		g.refresh()
 	}
 	w.mu.Unlock()
 	if unused {
@@ -60,7 +60,7 @@ func (s *Server) attend(w *way, slept bool) {
 		w.mu.Lock()
 		unused = w.clients == 0 && w.busy == 0 // check again, because a client can have connected meanwhile
 		if unused {
-			delete(s.ways, w.key)
+			delete(s.conns, w.key)
 		}
 		w.mu.Unlock()
 		s.mu.Unlock()
@@ -83,7 +83,7 @@ func (s *Server) attend(w *way, slept bool) {
 	}
 	w.mu.Unlock()
 	if slept {
-		s.wg.Go(func() { conn.CheckAlive(awake) }) // CheckAlive closes the connection if it does not answer in time
+		s.wg.Go(func() { conn.CheckAlive(aliveTimeout) }) // CheckAlive closes the connection if it does not answer in time
 	}
 }
 
@@ -100,5 +100,5 @@ func (c *clocks) slept() bool {
 	apart := wall.Sub(c.last) - mono.Sub(c.mono)
 	first := c.last.IsZero()
 	c.last, c.mono = wall, mono
-	return !first && apart > leap
+	return !first && apart > minSleep
 }

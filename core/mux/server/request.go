@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// asker is one client of the server, together with its request.
-type asker struct {
+// requester is one client of the server, together with its request.
+type requester struct {
 	server *Server
 	conn   net.Conn  // the client's connection; nil: a command that this process runs makes the request (see Call.Do)
 	call   *Call     // the command that makes the request if conn is nil
@@ -32,7 +32,7 @@ type asker struct {
 }
 
 // answer sends the final Answer. After it, the server sends nothing but the bytes of a stream.
-func (a *asker) answer(m mux.Answer) error {
+func (a *requester) answer(m mux.Answer) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.done = true
@@ -40,14 +40,14 @@ func (a *asker) answer(m mux.Answer) error {
 }
 
 // write sends a message, which must not take longer than messageTimeout. The caller holds a.mu.
-func (a *asker) write(m mux.Answer) error {
+func (a *requester) write(m mux.Answer) error {
 	a.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	defer a.conn.SetWriteDeadline(time.Time{})
 	return mux.WriteMessage(a.conn, m)
 }
 
 // note sends a message for -v, if the client wants it and still waits.
-func (a *asker) note(format string, args ...any) {
+func (a *requester) note(format string, args ...any) {
 	if a.conn == nil {
 		return
 	}
@@ -59,12 +59,12 @@ func (a *asker) note(format string, args ...any) {
 }
 
 // await waits for a dial, and forwards the output of the programs that make the connection.
-func (a *asker) await(ctx context.Context, t *attempt) error {
-	heard := int64(0)
+func (a *requester) await(ctx context.Context, t *attempt) error {
+	sent := int64(0)
 	for {
-		text, next, more := t.said.after(heard)
-		heard = next
-		a.say(text)
+		text, next, more := t.output.after(sent)
+		sent = next
+		a.sendOutput(text)
 		if len(text) > 0 {
 			continue
 		}
@@ -73,15 +73,15 @@ func (a *asker) await(ctx context.Context, t *attempt) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-t.done:
-			text, _, _ := t.said.after(heard)
-			a.say(text)
+			text, _, _ := t.output.after(sent)
+			a.sendOutput(text)
 			return t.err
 		}
 	}
 }
 
-// say forwards output of a program that makes the connection.
-func (a *asker) say(text []byte) {
+// sendOutput forwards output of a program that makes the connection.
+func (a *requester) sendOutput(text []byte) {
 	if a.conn == nil {
 		a.call.Writer(quick.Notice).Write(text)
 		return
@@ -94,7 +94,7 @@ func (a *asker) say(text []byte) {
 }
 
 // route asks the client for its route, which is the resolved SSH configuration of the host.
-func (a *asker) route() (*sshconfig.Chain, error) {
+func (a *requester) route() (*sshconfig.Chain, error) {
 	if a.conn == nil {
 		return a.given(), nil
 	}
@@ -120,7 +120,7 @@ func (a *asker) route() (*sshconfig.Chain, error) {
 // watch returns a context that ends when the client disconnects. It reads from the connection, so
 // it works only while the client sends nothing. The caller must call stop() before it reads from
 // the client again.
-func (a *asker) watch(ctx context.Context) (_ context.Context, stop func()) {
+func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) {
 	if a.conn == nil {
 		return ctx, func() {}
 	}
@@ -144,7 +144,7 @@ func (a *asker) watch(ctx context.Context) (_ context.Context, stop func()) {
 }
 
 // open returns the agent of the client's machine. It connects if necessary.
-func (a *asker) open(ctx context.Context, w *way) (*agent, error) {
+func (a *requester) open(ctx context.Context, w *sharedConn) (*agent, error) {
 	conn, err := a.server.up(ctx, w, a)
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func (a *asker) open(ctx context.Context, w *way) (*agent, error) {
 }
 
 // stream serves OpStream and OpToken.
-func (a *asker) stream(ctx context.Context) {
+func (a *requester) stream(ctx context.Context) {
 	far, m, leave, err := a.reach(ctx)
 	if err != nil {
 		a.answer(mux.Answer{Error: mux.Exit(err)})
@@ -172,8 +172,8 @@ func (a *asker) stream(ctx context.Context) {
 
 // reach returns a token and, for OpStream, a stream to the agent. The caller must call leave() when
 // it no longer uses the SSH connection.
-func (a *asker) reach(ctx context.Context) (far net.Conn, m *mux.Answer, leave func(), err error) {
-	w, err := a.server.way(a.hello)
+func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, leave func(), err error) {
+	w, err := a.server.sharedConn(a.hello)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -195,7 +195,7 @@ func (a *asker) reach(ctx context.Context) (far net.Conn, m *mux.Answer, leave f
 
 // onAgent calls do() with the agent. If the SSH connection ends meanwhile, onAgent reconnects and
 // calls do() once more. do() must therefore not send requests that cannot be repeated.
-func (a *asker) onAgent(ctx context.Context, w *way, do func(*agent) error) error {
+func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) error) error {
 	for try := 0; ; try++ {
 		g, err := a.open(ctx, w)
 		if err != nil {
@@ -220,17 +220,17 @@ func gone(c *ssh.Conn) bool {
 // control runs `agentd start` or `agentd stop` on the machine. Clients request this only when the
 // agent does not answer. For the verb "restart", control therefore only starts the agent, and only
 // if no person has stopped it.
-func (a *asker) control(ctx context.Context) {
+func (a *requester) control(ctx context.Context) {
 	st, err := a.controlled(ctx)
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})
 }
 
-func (a *asker) controlled(ctx context.Context) (*wire.AgentStatus, error) {
+func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	h := a.hello
 	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
 		return nil, fault.Usagef("unknown verb %q", h.Verb)
 	}
-	w, err := a.server.way(h)
+	w, err := a.server.sharedConn(h)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"bytes"
+	"sync"
+)
+
+// maxDialOutput limits the output that is stored for one dial, in bytes. If there is more, only the end
+// is stored, because it explains a failure.
+const maxDialOutput = 32 << 10
+
+// dialOutput holds the standard error of programs that make a connection, such as a ProxyCommand. Every
+// client that waits for the connection gets all of this output, even what was written before the
+// client began to wait.
+type dialOutput struct {
+	mu     sync.Mutex
+	text   []byte
+	gone   int64 // how many bytes before text were dropped
+	dialed int64 // the offset of the first output after a successful dial
+	more   chan struct{}
+}
+
+// markDialed marks the end of a successful dial. After that, no client waits for the connection, so no
+// client receives further output.
+func (s *dialOutput) markDialed() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dialed = s.gone + int64(len(s.text))
+}
+
+// afterDial returns the output that was written after the call of markDialed(). No client has received
+// it.
+func (s *dialOutput) afterDial() []byte {
+	text, _, _ := s.after(s.dialed)
+	return text
+}
+
+func newDialOutput() *dialOutput { return &dialOutput{more: make(chan struct{})} }
+
+func (s *dialOutput) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.text = append(s.text, p...)
+	if over := len(s.text) - maxDialOutput; over > 0 {
+		s.text, s.gone = bytes.Clone(s.text[over:]), s.gone+int64(over)
+	}
+	close(s.more)
+	s.more = make(chan struct{})
+	return len(p), nil
+}
+
+// after returns the output from the given offset to its current end, the offset of this end, and a
+// channel that is closed when there is more output.
+func (s *dialOutput) after(at int64) (text []byte, next int64, more <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	skip := max(0, at-s.gone)
+	return bytes.Clone(s.text[skip:]), s.gone + int64(len(s.text)), s.more
+}
