@@ -87,10 +87,10 @@ func sessions(ctx context.Context, b *bench) (err error) {
 		}
 		defer b.cmd("ssh", "-F", file, "-O", "exit", to).Run()
 	}
-	if err := b.streams(file); err != nil {
+	if err := b.streams(ctx, file); err != nil {
 		return err
 	}
-	if err := b.echoes(ctx, file, "box", 0); err != nil {
+	if err := quietAndBusy(ctx, func() error { return b.echoes(ctx, file, "box", 0) }); err != nil {
 		return err
 	}
 	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
@@ -103,13 +103,13 @@ func sessions(ctx context.Context, b *bench) (err error) {
 }
 
 // b.streams measures a large output over open connections.
-func (b *bench) streams(file string) error {
+func (b *bench) streams(ctx context.Context, file string) error {
 	if err := b.do("fleet", "exec", "box", "--", "sh", "-c", fmt.Sprintf("head -c %d /dev/urandom > large", streamed)); err != nil {
 		return err
 	}
 	into := func(w io.Writer, name string, args ...string) error {
 		c := b.cmd(name, args...)
-		c.Stdout = w // if w is nil, the output goes to /dev/null
+		c.Stdout = w
 		return c.Run()
 	}
 	var sums [2][]byte
@@ -123,9 +123,15 @@ func (b *bench) streams(file string) error {
 	if !slices.Equal(sums[0], sums[1]) {
 		return errors.New("fleet exec and ssh have different output")
 	}
-	return turns(7,
-		line{"ssh cat of 256 MiB over a master", func() error { return into(nil, "ssh", "-F", file, "box", "cat large") }},
-		line{"fleet exec cat of 256 MiB over a shared connection", func() error { return into(nil, "fleet", "exec", "box", "--", "cat", "large") }})
+	var lines []line
+	for _, to := range []struct{ name, redirection string }{{"a pipe", "| cat >/dev/null"}, {"a file", ">" + b.dir + "/output"}} {
+		lines = append(lines,
+			b.line("ssh cat of 256 MiB to "+to.name, "sh", "-c", "ssh -F "+file+" box cat large "+to.redirection),
+			b.line("fleet exec cat of 256 MiB to "+to.name, "sh", "-c", "fleet exec box -- cat large "+to.redirection))
+	}
+	return quietAndBusy(ctx, func() error {
+		return turnsApart(7, func() error { return os.RemoveAll(b.dir + "/output") }, lines...)
+	})
 }
 
 // onHost connects to an agent without SSH. The lab host runs on the same kernel, so its

@@ -76,15 +76,22 @@ func warm(ctx context.Context, b *bench) (err error) {
 		}
 		defer b.cmd("ssh", "-F", file, "-O", "exit", name).Run()
 	}
-	if err := turns(101,
+	short := []line{
 		b.line("ssh true over a master", "ssh", "-F", file, "u01", "true"),
 		b.line("fleet exec true over a shared connection", "fleet", "exec", "u01", "--", "true"),
 		b.line("fleet exec -i --env A=b true", "fleet", "exec", "-i", "--env", "A=b", "u01", "--", "true"),
 		b.line("fleet ls", "fleet", "ls"),
 		b.line("fleet sessions", "fleet", "sessions", "u01"),
 		b.line("fleet file cat", "fleet", "file", "cat", "u01:note"),
+		b.line("fleet file ls", "fleet", "file", "ls", "u01:"),
+		b.line("fleet show", "fleet", "show", "u01"),
+		b.line("fleet logs -n 10", "fleet", "logs", "u01", "-n", "10"),
+		b.line("fleet audit", "fleet", "audit"),
+		b.line("fleet host ls", "fleet", "host", "ls"),
+		b.line("fleet mux status", "fleet", "mux", "status"),
 		b.line("fleet version", "fleet", "version"),
-		b.line("ssh -V", "ssh", "-V")); err != nil {
+		b.line("ssh -V", "ssh", "-V")}
+	if err := quietAndBusy(ctx, func() error { return turns(101, short...) }); err != nil {
 		return err
 	}
 	var all strings.Builder
