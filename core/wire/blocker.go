@@ -26,3 +26,6 @@ type Blocker struct {
 	// agentd-probes, because the plane and agentd each record this time themselves.
 	Since *Time `json:"since"`
 }
+
+// Blocks reports whether b keeps the machine from accepting work.
+func (b Blocker) Blocks() bool { return b.Severity != SeverityWarn }

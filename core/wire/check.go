@@ -113,12 +113,12 @@ const (
 
 // Values of Lifecycle.Reason: why agentd stops (R11).
 const (
-	ReasonPerson  = "person"
-	ReasonUpdate  = "update"
-	ReasonRestart = "restart"
-	ReasonHandoff = "handoff"
-	ReasonSignal  = "signal"
-	ReasonRevoked = "revoked"
+	ReasonPerson  = "person"  // a person stopped the agent
+	ReasonUpdate  = "update"  // an update or a rollback starts another version
+	ReasonRestart = "restart" // the same version starts again
+	ReasonHandoff = "handoff" // a restart starts another version, for example the old one after a failed update
+	ReasonSignal  = "signal"  // a shutdown, a reboot, a logout or another process ended the agent
+	ReasonRevoked = "revoked" // the plane reported that the machine was deleted
 )
 
 // CheckBody is the body of POST /v1/check. All of it is for display. Nothing in it decides who the
@@ -146,6 +146,8 @@ type CheckBody struct {
 	// sorted.
 	Signers  []string  `json:"signers,omitempty"`
 	Capacity *Capacity `json:"capacity,omitempty"` // null: not measured yet
+	// Answers lists which of RequestLogs and RequestProbe this agent answers. Old agents answer neither.
+	Answers []string `json:"answers,omitempty"`
 }
 
 // Capacity tells what a machine has and what it uses. All values are rounded, so that the check of
@@ -170,6 +172,13 @@ type CheckReadiness struct {
 	Blockers []Blocker `json:"blockers"`
 }
 
+// Kinds of requests to a machine, as in AskRequest.Kind.
+const (
+	RequestLogs   = "logs"
+	RequestProbe  = "probe"
+	RequestRotate = "rotate"
+)
+
 // Requests holds the plane's requests to a machine. Each value is the time when the request was
 // made. Null means that there is no request. After the machine has answered a request, it echoes
 // the same time (R16).
@@ -178,7 +187,9 @@ type Requests struct {
 	Rotate *time.Time `json:"rotate,omitempty"` // rotate the credential
 	// RotateKind is the kind of credential that the machine should have after the rotation:
 	// KindBearer or KindMTLS. Empty: the same kind as now.
-	RotateKind string `json:"rotate_kind,omitempty"`
+	RotateKind string     `json:"rotate_kind,omitempty"`
+	LogLines   int        `json:"log_lines,omitempty"` // how many lines Logs asks for; 0 means DefaultLogLines
+	Probe      *time.Time `json:"probe,omitempty"`     // asks the machine to run its probes
 }
 
 // CheckAnswer answers a check.

@@ -1,7 +1,7 @@
 package wire
 
 // PathMachines lists machines (GET) and admits one (POST). The path of one machine
-// is PathMachines + "/" + its ID, with /rename, /labels, /requests or /transfer
+// is PathMachines + "/" + its ID, with /rename, /labels, /requests, /log or /transfer
 // after it.
 const PathMachines = "/v1/machines"
 
@@ -32,7 +32,7 @@ const (
 const (
 	Ready            = "ready"
 	Blocked          = "blocked" // at least one blocker has SeverityBlock
-	ReadinessUnknown = "unknown" // the machine has not reported the result of its probes yet
+	ReadinessUnknown = "unknown" // this run of agentd has not reported the result of its probes yet
 )
 
 // Machine is what the plane knows about one machine. Presence, lifecycle and
@@ -54,7 +54,8 @@ type Machine struct {
 	Agent          MachineAgent      `json:"agent"`
 	Orders         MachineOrders     `json:"orders"`
 	Requests       MachineRequests   `json:"requests"`
-	CloneSuspected bool              `json:"clone_suspected"` // two machines seem to share this identity (R28)
+	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
+	Capacity       *Capacity         `json:"capacity,omitempty"` // from the last check; left out if that check had none
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
@@ -100,7 +101,8 @@ type MachineAgent struct {
 	Scope          string `json:"scope"`           // user | system
 	ServiceManager string `json:"service_manager"` // a plugin's name, such as systemd
 	// CheckURL is where the machine's checks go: the plane's URL, or its listener for mutual TLS.
-	CheckURL string `json:"check_url,omitempty"`
+	CheckURL string   `json:"check_url,omitempty"`
+	Answers  []string `json:"answers,omitempty"` // as in CheckBody
 }
 
 // MachineOrders counts the machine's orders by state.
@@ -117,6 +119,7 @@ type MachineRequests struct {
 	// RotateKind is the kind of credential that Rotate asks for. It is left out if
 	// the kind stays the same.
 	RotateKind *string `json:"rotate_kind,omitempty"`
+	Probe      *Time   `json:"probe,omitempty"`
 }
 
 // Machines answers GET /v1/machines.
@@ -149,6 +152,9 @@ type MachineFilter struct {
 	Lifecycle    string // a value of MachineLifecycle.State
 	Blocker      string // the code of a blocker; selects the machines that have this blocker
 	AgentVersion string // a version of agentd; selects the machines that run it
+	// Accepting selects by Machine.Accepting. It is not a query parameter. The client applies it,
+	// because an older plane refuses an unknown parameter.
+	Accepting *bool
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.
@@ -170,10 +176,12 @@ type TransferRequest struct {
 }
 
 // AskRequest is the body of POST /v1/machines/{id}/requests. With it, a person asks a machine to
-// rotate its credential or to send its log. The machine gets the request in the answer to its next
-// check.
+// rotate its credential, to send its log or to run its probes. The machine gets the request in the
+// answer to its next check.
 type AskRequest struct {
-	Kind string `json:"kind"` // logs | rotate
+	Kind string `json:"kind"` // one of the Request constants
+	// Lines is used only if Kind is "logs". It is at most MaxLogLines. 0 means DefaultLogLines.
+	Lines int `json:"lines,omitempty"`
 	// OlderThanS is used only if Kind is "rotate". A machine gets the request only if its
 	// credential is at least this old, in seconds.
 	OlderThanS float64 `json:"older_than_s,omitempty"`
