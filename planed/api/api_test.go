@@ -159,6 +159,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/machines/{id}/labels":                {"owner"},
 		"POST /v1/machines/{id}/transfer":              {"owner"},
 		"POST /v1/machines/{id}/requests":              {"owner", "token:rotate", "token:all"}, // the body asks to rotate
+		"GET /v1/machines/{id}/log":                    {"owner", "token:logs", "token:all"},
+		"POST /v1/uploads/logs":                        {"machine"},
 		"POST /v1/orders":                              order,
 		"GET /v1/orders":                               readOrder,
 		"GET /v1/orders/{machine}/{id}":                readOrder,
@@ -330,6 +332,8 @@ func TestBadInputIsExplained(t *testing.T) {
 		{"POST", m + "/requests", `{"kind":"reboot"}`, 400, "logs or rotate"},
 		{"POST", m + "/requests", `{"kind":"rotate","older_than_s":-1}`, 400, "older_than_s"},
 		{"POST", m + "/requests", `{"kind":"rotate","older_than_s":1e300}`, 400, "older_than_s"},
+		{"POST", m + "/requests", `{"kind":"logs","lines":-1}`, 400, "lines must be"},
+		{"POST", m + "/requests", `{"kind":"probe","lines":1}`, 400, "needs kind logs"},
 		{"POST", m + "/requests", `{"kind":"logs","older_than_s":1}`, 400, "needs kind rotate"},
 		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"` + empty + `"}`, 400, "empty value"},
 		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"00"}`, 400, "64 hexadecimal"},
@@ -414,7 +418,7 @@ func TestCheckAnswerContainsTestFloor(t *testing.T) { // R9
 // wire type.
 func TestCheckAnswerMatchesWireType(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 45 * time.Second, TestFloor: time.Second})
-	for _, kind := range []string{"", "logs", "rotate"} {
+	for _, kind := range []string{"", "logs", "rotate", "probe"} {
 		if kind != "" {
 			if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"`+kind+`"}`); rec.Code != 200 {
 				t.Fatal(rec.Body)

@@ -181,7 +181,7 @@ func appendAsked(b []byte, asked machine.Asked, toward identity.Kind) []byte {
 	for _, q := range []struct {
 		name string
 		at   time.Time
-	}{{"logs", asked.Logs}, {"rotate", asked.Rotate}} {
+	}{{"logs", asked.Logs}, {"rotate", asked.Rotate}, {"probe", asked.Probe}} {
 		if q.at.IsZero() {
 			continue
 		}
@@ -192,6 +192,10 @@ func appendAsked(b []byte, asked machine.Asked, toward identity.Kind) []byte {
 		b = q.at.UTC().AppendFormat(b, time.RFC3339Nano)
 		b = append(b, '"')
 		sep = ","
+	}
+	if asked.LogLines > 0 && !asked.Logs.IsZero() {
+		b = append(b, `,"log_lines":`...)
+		b = strconv.AppendInt(b, int64(asked.LogLines), 10)
 	}
 	if word := machine.KindName(toward); word != "" && !asked.Rotate.IsZero() {
 		b = append(b, `,"rotate_kind":"`...)

@@ -314,30 +314,39 @@ func (a *API) label(c *call, req wire.LabelRequest) error {
 // maxAge limits older_than_s.
 const maxAge = 100 * 365 * 24 * time.Hour
 
-// ask is POST /v1/machines/{id}/requests. A token needs the scope with the same
-// name as the kind of the request: logs or rotate.
+// requestScopes has the scope that a token needs for each kind of request.
+var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
+
+// ask is POST /v1/machines/{id}/requests.
 func (a *API) ask(c *call, req wire.AskRequest) error {
-	if req.Kind != wire.ScopeLogs && req.Kind != wire.ScopeRotate {
-		return bad("kind must be logs or rotate, not %.64q", req.Kind)
+	scope, ok := requestScopes[req.Kind]
+	if !ok {
+		return bad("kind must be probe, logs or rotate, not %.64q", req.Kind)
 	}
-	if c.who.Kind == "token" && !allowed(&Route{Who: Scoped, Scopes: []string{req.Kind}}, c.who) {
+	if c.who.Kind == "token" && !allowed(&Route{Who: Scoped, Scopes: []string{scope}}, c.who) {
 		return errForbidden
+	}
+	if req.Lines < 0 || req.Lines > wire.MaxLogLines {
+		return bad("lines must be from 0 to %d", wire.MaxLogLines)
+	}
+	if req.Lines > 0 && req.Kind != wire.RequestLogs {
+		return bad("lines needs kind logs")
 	}
 	older := req.OlderThanS
 	if !(older >= 0 && older <= maxAge.Seconds()) {
 		return bad("older_than_s must be from 0 to %g", maxAge.Seconds())
 	}
-	if older > 0 && req.Kind != wire.ScopeRotate {
+	if older > 0 && req.Kind != wire.RequestRotate {
 		return bad("older_than_s needs kind rotate")
 	}
 	kind, err := machine.ParseKind(req.CredentialKind)
 	switch {
 	case err != nil:
 		return bad("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
-	case kind != identity.NoKind && req.Kind != wire.ScopeRotate:
+	case kind != identity.NoKind && req.Kind != wire.RequestRotate:
 		return bad("credential_kind needs kind rotate")
 	case kind == identity.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}
-	return a.editAndShow(c, store.Change{Ask: &machine.Wish{Kind: req.Kind, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind}})
+	return a.editAndShow(c, store.Change{Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind}})
 }

@@ -38,6 +38,7 @@ type metrics struct {
 	rotations    *steps // nil: no material can rotate
 	certificates struct{ issued, refused prometheus.Counter }
 	orders       orderCounters
+	uploads      struct{ stored, ignored, refused prometheus.Counter }
 }
 
 // codes are all error codes. The counter of each code is created at the start with
@@ -90,7 +91,10 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 	for _, state := range []string{wire.OrderWaiting, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted} {
 		orders.WithLabelValues(state)
 	}
-	m.registry.MustRegister(orders, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+	uploads := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "fleet_log_uploads_total", Help: "Uploads of logs: stored, ignored because their request was not open, or refused."}, []string{"result"})
+	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues("stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
+	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
 }

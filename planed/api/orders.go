@@ -232,7 +232,7 @@ func refusedOrder(err error, machine, id string) error {
 	return r
 }
 
-// machineRequest identifies the machine that sent a request about its orders.
+// machineRequest identifies the machine that sent a request about its orders or its log.
 func (a *API) machineRequest(c *call) store.MachineRequest {
 	id, by := a.caller(c.r)
 	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), Gap: a.Policy.MinGap()}

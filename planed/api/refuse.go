@@ -62,7 +62,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusGone, wire.ErrorDetail{Code: wire.CodeDeleted, Message: gone.Error(), Deleted: gone.Deleted}
 	case errors.As(err, &limited), errors.As(err, &often):
 		return http.StatusTooManyRequests, detail(wire.CodeBusy)
-	case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrNoPerson):
+	case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrNoPerson), errors.Is(err, store.ErrNoLog):
 		return http.StatusNotFound, detail(wire.CodeNotFound)
 	case errors.Is(err, machine.ErrNotYours):
 		return http.StatusForbidden, detail(wire.CodeForbidden)
@@ -100,7 +100,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		a.Log.Error("cannot write the store", "error", err.Error())
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane's store cannot write",
 			Hint: "run planed status on the host of the plane to see why"}
-	case errors.Is(err, store.ErrFull), errors.Is(err, login.ErrFull):
+	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrLogsFull), errors.Is(err, login.ErrFull):
 		return http.StatusServiceUnavailable, detail(wire.CodeBusy)
 	case errors.Is(err, store.ErrBusy), errors.Is(err, store.ErrClosed):
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}

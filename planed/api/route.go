@@ -58,6 +58,7 @@ var Routes = []Route{
 
 	{"POST", wire.PathCheck, Machine, nil, wire.MaxCheckBody, (*API).check},
 	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).rotate},
+	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLog, (*API).uploadLog},
 	{"GET", wire.PathMaterial + "/{kind}/{version}", Sleeper, nil, 0, (*API).material},
 
 	{"POST", wire.PathCertificate, Sleeper, nil, smallBody, (*API).certify},
@@ -83,6 +84,7 @@ var Routes = []Route{
 	{"POST", wire.PathMachines + "/{id}/transfer", Person, nil, smallBody, body((*API).transfer)},
 	{"POST", wire.PathMachines + "/{id}/labels", Person, nil, adminBody, body((*API).label)},
 	{"POST", wire.PathMachines + "/{id}/requests", Scoped, []string{wire.ScopeRotate, wire.ScopeLogs}, smallBody, body((*API).ask)},
+	{"GET", wire.PathMachines + "/{id}/log", Scoped, []string{wire.ScopeLogs}, 0, (*API).uploadedLog},
 
 	{"GET", wire.PathRotations + "/{kind}", Scoped, readScope, 0, (*API).rotation},
 	{"POST", wire.PathRotations + "/{kind}", Scoped, []string{wire.ScopeRotate}, adminBody, (*API).steer},

@@ -70,6 +70,9 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 		return h
 	}
 	same := r.Told.Instance == c.Mark.Instance && r.Told.Digest == c.Digest && r.Told.Said != ""
+	if r.Told.Instance != c.Mark.Instance {
+		r.Told.Stale = !r.Told.ProbedAt.IsZero() // a new run of agentd is not ready before its own probes say so (R15)
+	}
 	r.Told.Instance, r.Told.Seq = c.Mark.Instance, c.Mark.Seq
 	r.LastCheck = c.At
 	if r.Gate != c.Gate {
@@ -110,7 +113,7 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 	if b.ServiceManager != "" {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
-	t.Signers = signers(b.Signers)
+	t.Signers, t.Capacity, t.Answers = signers(b.Signers), capacity(b.Capacity), answers(b.Answers)
 	// Own lists the codes of the blockers that agentd itself detected. agentd sends
 	// it until the probes have run. A check with Own updates only these blockers,
 	// and the others stay as they were (R15).
@@ -127,8 +130,28 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.Blockers = blockers(t.Blockers, found, now, c.OwnURL)
 	} else if b.Readiness != nil {
 		t.Blockers = blockers(t.Blockers, b.Readiness.Blockers, now, c.OwnURL)
-		t.ProbedAt = now
+		t.ProbedAt, t.Stale = now, false
 	}
+}
+
+// capacity returns c, or nil if c has an impossible value.
+func capacity(c *wire.Capacity) *wire.Capacity {
+	const most = 1 << 20
+	if c == nil || min(c.CPUs, c.Sessions, c.Orders) < 0 || max(c.CPUs, c.Sessions, c.Orders) > most ||
+		c.Load < 0 || c.Load > most || min(c.MemoryBytes, c.DiskBytes) < 0 {
+		return nil
+	}
+	return c
+}
+
+// answers returns the reported kinds of requests that this plane knows.
+func answers(reported []string) (known []string) {
+	for _, kind := range []string{wire.RequestLogs, wire.RequestProbe} {
+		if slices.Contains(reported, kind) {
+			known = append(known, kind)
+		}
+	}
+	return known
 }
 
 // signers returns the valid fingerprints, at most maxSigners.
@@ -184,7 +207,10 @@ func (r *Row) answer(echo wire.Requests) {
 			*at = time.Time{}
 		}
 	}
-	clear(&r.Asked.Logs, echo.Logs)
+	if echo.Logs != nil {
+		r.AnswerLogs(*echo.Logs)
+	}
+	clear(&r.Asked.Probe, echo.Probe)
 	// An old agent answers a request to change the kind of its credential by only
 	// rotating the secret. The request then stays open.
 	if r.Credential.There() {

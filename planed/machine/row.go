@@ -133,6 +133,8 @@ type Told struct {
 	Blockers []wire.Blocker `json:"blockers,omitempty"`
 	ProbedAt time.Time      `json:"probed_at,omitzero"` // zero: no check has carried readiness yet
 	Signers  []string       `json:"signers,omitempty"`  // fingerprints of the keys whose orders the machine accepts
+	Stale    bool           `json:"stale,omitempty"`    // ProbedAt belongs to an earlier run of agentd
+	Capacity *wire.Capacity `json:"capacity,omitempty"`
 }
 
 // BodyDigest is the digest of a check's body. If it is the same as in the last
@@ -142,7 +144,7 @@ type BodyDigest [16]byte
 // bodyFormat is a part of every BodyDigest. Raise it when the method tell() reads an additional
 // field of the body. A machine possibly sends the same body as before the update of the plane. With
 // an unchanged digest, the updated plane would not read the new field in it.
-const bodyFormat = 1
+const bodyFormat = 2
 
 // DigestBody returns the digest of a check's body.
 func DigestBody(body []byte) BodyDigest {
@@ -165,7 +167,8 @@ func (d *BodyDigest) UnmarshalText(b []byte) error {
 
 // Asked holds the times of requests that the machine has not answered yet (R16).
 type Asked struct {
-	Logs, Rotate time.Time
+	Logs, Rotate, Probe time.Time
+	LogLines            int // how many lines Logs asks for; 0 means wire.DefaultLogLines
 }
 
 // Deleted records when and by whom a machine was deleted.
@@ -309,79 +312,6 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 	}
 	r.Labels = labels
 	return r.events(now, by.Actor, "machine.label", detail), nil
-}
-
-// Wish is a request to a machine, made by a person or a token.
-type Wish struct {
-	Kind string
-	// OlderThan restricts a rotation to credentials that are at least this old.
-	OlderThan time.Duration
-	// CredentialKind is the kind of credential that the machine should have after a
-	// rotation. NoKind keeps the current kind.
-	CredentialKind identity.Kind
-}
-
-// Ask stores a request for the machine (R16). If a request of the same kind is
-// still open, the new request joins it.
-func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
-	if err := r.manages(by); err != nil {
-		return nil, err
-	}
-	var at *time.Time
-	switch w.Kind {
-	case "logs":
-		at = &r.Asked.Logs
-	case "rotate":
-		at = &r.Asked.Rotate
-	default:
-		return nil, ErrNoKind
-	}
-	if !at.IsZero() && (w.Kind != "rotate" || !r.elsewhere(w.CredentialKind)) {
-		return nil, nil
-	}
-	if w.Kind == "rotate" && w.OlderThan > 0 {
-		// If IssuedAt is in the future, the clock was changed. The age of the
-		// credential is then unknown, and it counts as old.
-		if age := now.Sub(r.IssuedAt); age >= 0 && age < w.OlderThan {
-			return nil, nil
-		}
-	}
-	// The machine sends this time back to identify the request, so it is truncated
-	// to the precision of times in JSON.
-	v := now.UTC().Truncate(time.Millisecond)
-	// A new request to rotate needs a later time than every request that was
-	// answered before, even if the clock was set back. The machine answers a
-	// request by using a new generation, so every answered request is older than
-	// IssuedAt.
-	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == "rotate" && v.Before(earliest) {
-		v = earliest
-	}
-	// A request for another kind of credential replaces the open request, and needs a later time
-	// than that request.
-	if before := at.Add(time.Millisecond); !at.IsZero() && v.Before(before) {
-		v = before
-	}
-	*at = v
-	detail := map[string]string{"kind": w.Kind}
-	if w.Kind == "rotate" && w.CredentialKind != identity.NoKind {
-		r.Credential.Wish(w.CredentialKind)
-		detail["rung"] = KindName(w.CredentialKind)
-	}
-	return r.events(now, by.Actor, "machine.request", detail), nil
-}
-
-// elsewhere reports whether kind differs from the one that the machine uses or is
-// moving to.
-func (r *Row) elsewhere(kind identity.Kind) bool {
-	k := &r.Credential.Keys
-	to := k.Toward
-	if to == identity.NoKind {
-		to = identity.Bearer
-		if k.Mtls {
-			to = identity.MutualTLS
-		}
-	}
-	return kind != identity.NoKind && kind != to
 }
 
 // KindName is the name of a kind in documents. It is empty for NoKind.

@@ -27,7 +27,8 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		},
 		Agent:    r.Told.MachineAgent,
 		Orders:   wire.MachineOrders{Waiting: r.Waiting, Running: r.Claimed},
-		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate)},
+		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate), Probe: wire.TimeOf(r.Asked.Probe)},
+		Capacity: r.Told.Capacity,
 	}
 	if r.Credential.Keys.Mtls {
 		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)
@@ -81,7 +82,7 @@ func (r *Row) readiness() wire.MachineReadiness {
 			v.State = wire.Blocked
 		}
 	}
-	if v.State != wire.Blocked && !r.Told.ProbedAt.IsZero() {
+	if v.State != wire.Blocked && !r.Told.ProbedAt.IsZero() && !r.Told.Stale {
 		v.State = wire.Ready
 	}
 	return v

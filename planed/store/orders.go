@@ -22,7 +22,7 @@ type OrderFilter struct {
 	Now       time.Time
 }
 
-// MachineRequest is what all requests of a machine about its orders have in common.
+// MachineRequest is what all requests of a machine about its orders and its log have in common.
 type MachineRequest struct {
 	Machine   string
 	Presented machine.Proof

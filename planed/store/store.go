@@ -368,6 +368,7 @@ type Maintenance interface {
 type Store interface {
 	Machines
 	Orders
+	Logs
 	Principals
 	Persons
 	Enrollments

@@ -49,7 +49,7 @@ var (
 
 	buckets = [][]byte{bucketMeta, bucketMachine, bucketSeen, bucketInstallation, bucketPerson, bucketKey,
 		bucketSession, bucketInvitation, bucketToken, bucketAudit, bucketEnrollment, bucketEnrolled, bucketGuess, bucketRemovedKey, bucketRotation, bucketUses,
-		bucketOrder, bucketOrderID, bucketOpenOrder, bucketSealed}
+		bucketOrder, bucketOrderID, bucketOpenOrder, bucketSealed, bucketLog, bucketLogText}
 
 	metaFormat = []byte("format")
 	metaAlive  = []byte("alive") // when the store last worked

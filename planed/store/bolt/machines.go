@@ -360,6 +360,7 @@ func (s *Store) Edit(ctx context.Context, id string, ch store.Change) (*machine.
 		t.put(bucketMachine, []byte(id), encode(r, index))
 		if ch.Delete {
 			t.del(bucketInstallation, []byte(installation.Hex()))
+			t.dropLog(id)
 		}
 		t.after = append(t.after, func() {
 			s.warm(r, index)

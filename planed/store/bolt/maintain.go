@@ -152,7 +152,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 // why a script stopped working.
 const expiredTokensFor = 30 * 24 * time.Hour
 
-// prune removes expired sessions, invitations and tokens, and tombstones whose credential
+// prune removes expired sessions, invitations, tokens and logs, and tombstones whose credential
 // has not been presented for a long time.
 func (s *Store) prune(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
@@ -160,7 +160,7 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 		if err != nil {
 			return err
 		}
-		err = errors.Join(s.pruneEnrollments(t, now),
+		err = errors.Join(s.pruneEnrollments(t, now), t.pruneLogs(now),
 			delWhere(t, bucketSession, func(r sessionRecord) bool { return !now.Before(r.ExpiresAt) }),
 			delWhere(t, bucketToken, func(r tokenRecord) bool { return now.Sub(r.ExpiresAt) >= expiredTokensFor }),
 			delWhere(t, bucketInvitation, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))

@@ -36,6 +36,8 @@ type record struct {
 	Told         machine.Told      `json:"told,omitzero"`
 	Logs         time.Time         `json:"logs,omitzero"`
 	Rotate       time.Time         `json:"rotate,omitzero"`
+	Probe        time.Time         `json:"probe,omitzero"`
+	LogLines     int               `json:"log_lines,omitempty"`
 	Clone        bool              `json:"clone_suspected,omitempty"`
 	Gate         int64             `json:"gate,omitempty"`
 	Held         machine.Held      `json:"held,omitzero"`
@@ -72,7 +74,8 @@ func encode(r *machine.Row, index uint32) []byte {
 			CertifiedTo: r.CertifiedTo.UTC(),
 		},
 		Told: r.Told,
-		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Clone: r.CloneSuspected, Gate: r.Gate, Held: r.Held,
+		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
+		Clone: r.CloneSuspected, Gate: r.Gate, Held: r.Held,
 	}
 	for _, d := range r.Credential.Superseded {
 		if !d.IsZero() {
@@ -100,8 +103,9 @@ func decode(id string, b []byte) (*machine.Row, uint32, error) {
 				Next: secret.Digest(rec.Credential.NextKey), Past: secret.Digest(rec.Credential.PastKey)},
 		},
 		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo,
-		Told:  rec.Told,
-		Asked: machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate}, CloneSuspected: rec.Clone, Gate: rec.Gate, Held: rec.Held,
+		Told:           rec.Told,
+		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
+		CloneSuspected: rec.Clone, Gate: rec.Gate, Held: rec.Held,
 	}
 	// Old records do not have StagedAt. The secret was staged after IssuedAt, so
 	// this is the closest known time.

@@ -34,6 +34,7 @@ type hot struct {
 	instance [32]byte // name of the run of agentd, padded with zeros
 	logs     int64    // times of the open requests in milliseconds since 1970, 0: none
 	rotate   int64
+	probe    int64
 	staged   int64 // when the next generation was staged, 0: none
 	behind   int64 // when a superseded secret was last presented
 	barred   int64 // when a secret was last presented although a certificate is required
@@ -41,9 +42,11 @@ type hot struct {
 	sequence machine.Sequence
 	lines    machine.Lines
 	meter    machine.Meter
+	uploads  machine.Meter
 	gate     int64 // version of the gate token that was last presented
 	url      int32 // versions of the URL and the trust roots that the machine reported
 	trust    int32
+	logLines int32
 	index    uint32 // position of the time of its last check in Store.pages
 	said     bool
 	two      bool // the row's CloneSuspected
@@ -128,6 +131,7 @@ func (s *Store) warm(r *machine.Row, index uint32) {
 	}
 	h.two = r.CloneSuspected
 	h.logs, h.rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
+	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
 	h.staged = milli(r.StagedAt)
 	h.gate, h.url, h.trust = r.Gate, int32(r.Held.URL), int32(r.Held.Trust)
 	h.until = 0
@@ -248,7 +252,10 @@ func milli(t time.Time) int64 {
 func (h *hot) asked() machine.Asked {
 	var a machine.Asked
 	if h.logs != 0 {
-		a.Logs = time.UnixMilli(h.logs).UTC()
+		a.Logs, a.LogLines = time.UnixMilli(h.logs).UTC(), int(h.logLines)
+	}
+	if h.probe != 0 {
+		a.Probe = time.UnixMilli(h.probe).UTC()
 	}
 	if h.rotate != 0 {
 		a.Rotate = time.UnixMilli(h.rotate).UTC()

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/planed/redact"
+	"fleet.example/fleet/planed/store"
+)
+
+// uploadLog is POST /v1/uploads/logs (R16).
+func (a *API) uploadLog(c *call) error {
+	receipt, err := a.takeLog(c)
+	switch {
+	case err != nil:
+		a.metrics.uploads.refused.Inc()
+	case receipt.Stored:
+		a.metrics.uploads.stored.Inc()
+	default:
+		a.metrics.uploads.ignored.Inc()
+	}
+	return c.answerOr(receipt, err)
+}
+
+func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
+	from, q := a.machineRequest(c), c.r.URL.Query()
+	if !a.Store.Known(from.Machine, from.Presented) {
+		return wire.LogReceipt{}, errUnauthorized
+	}
+	request, err := time.Parse(time.RFC3339, q.Get("request"))
+	if err != nil {
+		return wire.LogReceipt{}, bad("request must be a time such as 2026-01-02T03:04:05Z")
+	}
+	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, Request: request,
+		Content: func() ([]byte, bool, error) {
+			text, err := logtext.Unpack(c.body)
+			if err != nil {
+				return nil, false, bad("%s", err)
+			}
+			packed, truncated := logtext.Pack([]byte(redact.Addresses(string(text)))) // R18
+			return packed, truncated || q.Get("truncated") == "true", nil
+		}})
+	if err != nil {
+		return wire.LogReceipt{}, err
+	}
+	a.usedBy(c, from.Machine, did.Standing)
+	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, standing(did.Standing, from.Machine)
+}
+
+// uploadedLog is GET /v1/machines/{id}/log.
+func (a *API) uploadedLog(c *call) error {
+	id, err := c.id()
+	if err != nil {
+		return err
+	}
+	log, err := a.Store.Log(c.ctx(), id, c.by(), a.Now())
+	if err != nil {
+		return notFound(err, id)
+	}
+	text, err := logtext.Unpack(log.Packed)
+	return c.answerOr(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
+		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLife)},
+		Truncated: log.Truncated, Text: string(text)}, err)
+}

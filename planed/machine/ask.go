@@ -1,0 +1,104 @@
+package machine
+
+import (
+	"cmp"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/identity"
+)
+
+// Wish is a request to a machine, made by a person or a token.
+type Wish struct {
+	Kind string
+	// Lines is how many lines of the log are wanted. 0 means wire.DefaultLogLines.
+	Lines int
+	// OlderThan restricts a rotation to credentials that are at least this old.
+	OlderThan time.Duration
+	// CredentialKind is the kind of credential that the machine should have after a
+	// rotation. NoKind keeps the current kind.
+	CredentialKind identity.Kind
+}
+
+// Ask stores a request for the machine (R16). If a request of the same kind is
+// still open, the new request joins it. If the answer to the open request would not
+// satisfy the new one, the new request replaces it.
+func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
+	if err := r.manages(by); err != nil {
+		return nil, err
+	}
+	var at *time.Time
+	var replaces bool
+	switch w.Kind {
+	case wire.RequestLogs:
+		at, replaces = &r.Asked.Logs, cmp.Or(w.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
+	case wire.RequestProbe:
+		at, replaces = &r.Asked.Probe, true // the probes for the open request have possibly run already
+	case wire.RequestRotate:
+		at, replaces = &r.Asked.Rotate, r.elsewhere(w.CredentialKind)
+	default:
+		return nil, ErrNoKind
+	}
+	if !at.IsZero() && !replaces {
+		return nil, nil
+	}
+	if w.Kind == wire.RequestRotate && w.OlderThan > 0 {
+		// If IssuedAt is in the future, the clock was changed. The age of the
+		// credential is then unknown, and it counts as old.
+		if age := now.Sub(r.IssuedAt); age >= 0 && age < w.OlderThan {
+			return nil, nil
+		}
+	}
+	// The machine sends this time back to identify the request, so it is truncated
+	// to the precision of times in JSON.
+	v := now.UTC().Truncate(time.Millisecond)
+	// A new request to rotate needs a later time than every request that was
+	// answered before, even if the clock was set back. The machine answers a
+	// request by using a new generation, so every answered request is older than
+	// IssuedAt.
+	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == wire.RequestRotate && v.Before(earliest) {
+		v = earliest
+	}
+	// A request that replaces the open request needs a later time.
+	if before := at.Add(time.Millisecond); !at.IsZero() && v.Before(before) {
+		v = before
+	}
+	*at = v
+	if w.Kind == wire.RequestLogs {
+		r.Asked.LogLines = w.Lines
+	}
+	detail := map[string]string{"kind": w.Kind}
+	if w.Kind == wire.RequestRotate && w.CredentialKind != identity.NoKind {
+		r.Credential.Wish(w.CredentialKind)
+		detail["rung"] = KindName(w.CredentialKind)
+	}
+	return r.events(now, by.Actor, "machine.request", detail), nil
+}
+
+// elsewhere reports whether kind differs from the one that the machine uses or is
+// moving to.
+func (r *Row) elsewhere(kind identity.Kind) bool {
+	k := &r.Credential.Keys
+	to := k.Toward
+	if to == identity.NoKind {
+		to = identity.Bearer
+		if k.Mtls {
+			to = identity.MutualTLS
+		}
+	}
+	return kind != identity.NoKind && kind != to
+}
+
+// AnswerLogs clears the request for the log if it has exactly this time (R16), and reports whether
+// it did.
+func (r *Row) AnswerLogs(request time.Time) bool {
+	if r.Asked.Logs.IsZero() || !r.Asked.Logs.Equal(request) {
+		return false
+	}
+	r.Asked.Logs, r.Asked.LogLines = time.Time{}, 0
+	return true
+}
+
+// ShowsLog returns ErrNotYours unless the person is allowed to read the machine's uploaded log.
+func (r *Row) ShowsLog(by By) error { return r.manages(by) }

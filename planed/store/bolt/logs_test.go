@@ -1,0 +1,46 @@
+package bolt
+
+import (
+	"errors"
+	"testing"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+func TestRemovedLogsMakeRoom(t *testing.T) {
+	s, ctx, now := fresh(t).Open(t).(*Store), t.Context(), storetest.Base
+	defer s.Close()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	upload := func(want error) (id string) {
+		t.Helper()
+		key := secret.New("fm_").Digest()
+		a, err := s.Admit(ctx, machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: key}, now)
+		ok(err)
+		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Ask: &machine.Wish{Kind: wire.RequestLogs}})
+		ok(err)
+		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},
+			Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
+		if !errors.Is(err, want) {
+			t.Fatalf("got %v, want %v", err, want)
+		}
+		return a.Row.ID
+	}
+	ok(s.do(ctx, func(t *tx) error { return t.did(t.Bucket(bucketLogText).SetSequence(store.MaxLogBytes - 3)) })) // room for one log
+	first := upload(nil)
+	upload(store.ErrLogsFull)
+	_, err := s.Edit(ctx, first, store.Change{By: storetest.Owner, At: now, Delete: true})
+	ok(err)
+	now = now.Add(-wire.LogLife)
+	upload(nil)
+	s.prune(ctx, storetest.Base)
+	upload(nil)
+}

@@ -1,0 +1,55 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+)
+
+// MaxLogBytes limits the compressed size of all uploaded logs together.
+const MaxLogBytes = 256 << 20
+
+// Errors about uploaded logs.
+var (
+	ErrNoLog    = errors.New("the machine has uploaded no log in the last 24 hours")
+	ErrLogsFull = errors.New("the plane has no room for more uploaded logs")
+)
+
+// LogUpload is a machine's answer to a request for its log.
+type LogUpload struct {
+	MachineRequest
+	Request time.Time // the request that the upload answers
+	// Content decodes the upload. It is called at most once, and only if the credential is accepted
+	// and the request is open.
+	Content func() (packed []byte, truncated bool, err error)
+}
+
+// LogUploaded is the outcome of a LogUpload.
+type LogUploaded struct {
+	Standing identity.Standing // if it is neither Current nor Next, the upload was refused
+	Stored   bool              // false: the request is not open
+}
+
+// Log is the latest upload of a machine.
+type Log struct {
+	RequestedAt, UploadedAt time.Time
+	Truncated               bool
+	Packed                  []byte // see package logtext
+}
+
+// Logs is the part of a store that is about uploaded logs.
+//
+// One transaction stores a log and clears its request (R16). After a crash, the store therefore has
+// either the open request, which the machine answers again, or the whole log.
+type Logs interface {
+	// UploadLog replaces the log of a machine. It returns a *LimitError if the machine uploads too
+	// often, and ErrLogsFull above MaxLogBytes. An error from u.Content is returned unchanged. After
+	// an error, the request stays open.
+	UploadLog(ctx context.Context, u LogUpload) (LogUploaded, error)
+	// Log returns a log that is younger than wire.LogLife, or else ErrNoLog. It can also return
+	// machine.ErrNotYours and the errors of Machines.Machine.
+	Log(ctx context.Context, id string, by machine.By, now time.Time) (Log, error)
+}

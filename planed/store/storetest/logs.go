@@ -1,0 +1,106 @@
+package storetest
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+func (b *Box) wish(t *testing.T, s store.Store, kind string, lines int) machine.Asked {
+	t.Helper()
+	r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Ask: &machine.Wish{Kind: kind, Lines: lines}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.Asked
+}
+
+func (b *Box) upload(t *testing.T, s store.Store, request time.Time, text string) (store.LogUploaded, error) {
+	return s.UploadLog(t.Context(), store.LogUpload{Request: request,
+		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, Gap: machine.Floor},
+		Content:        func() ([]byte, bool, error) { return []byte(text), false, nil }})
+}
+
+func uploads(t *testing.T, f Fixture) { // R16
+	s := f.Open(t)
+	defer func() { s.Close() }()
+	b := newBox(t, s, Member)
+	stores := func(want bool, b *Box, request time.Time, text string) {
+		t.Helper()
+		if did, err := b.upload(t, s, request, text); err != nil || did.Stored != want {
+			t.Fatal(text, did, err)
+		}
+	}
+	stores(false, b, time.Time{}, "not requested")
+	first := b.wish(t, s, wire.RequestLogs, 50)
+	if got := b.wish(t, s, wire.RequestLogs, 10); got != first {
+		t.Fatal("a request for fewer lines did not join the open one:", got)
+	}
+	second := b.wish(t, s, wire.RequestLogs, 500)
+	stores(false, b, first.Logs, "too few lines")
+	stores(false, &Box{ID: b.ID, Secret: newBox(t, s, Other).Secret}, second.Logs, "from another machine")
+
+	f.Crash(t, s)
+	s = f.Open(t)
+	for range 2 { // the second check is a plain one
+		if got := b.send(t, s, b.Secret, Base).Asked; !got.Logs.Equal(second.Logs) || got.LogLines != 500 {
+			t.Fatal(got)
+		}
+	}
+	stores(true, b, second.Logs, "the log")
+	stores(false, b, second.Logs, "repeated")
+
+	f.Crash(t, s)
+	s = f.Open(t)
+	if got := b.send(t, s, b.Secret, Base).Asked; got != (machine.Asked{}) {
+		t.Fatal(got)
+	}
+	for _, by := range []machine.By{Member, Owner} {
+		if log, err := s.Log(t.Context(), b.ID, by, Base.Add(wire.LogLife-1)); err != nil || string(log.Packed) != "the log" {
+			t.Fatal(log, err)
+		}
+	}
+	if _, err := s.Log(t.Context(), b.ID, Other, Base); !errors.Is(err, machine.ErrNotYours) {
+		t.Fatal(err)
+	}
+	if _, err := s.Log(t.Context(), b.ID, Member, Base.Add(wire.LogLife)); !errors.Is(err, store.ErrNoLog) {
+		t.Fatal(err)
+	}
+}
+
+func uploadLimit(t *testing.T, f Fixture) { // R17
+	s := f.Open(t)
+	defer s.Close()
+	b := newBox(t, s, Owner)
+	for i := 1; i <= 7; i++ {
+		_, err := b.upload(t, s, b.wish(t, s, wire.RequestLogs, 0).Logs, "log")
+		if errors.As(err, new(*store.LimitError)) != (i == 7) {
+			t.Fatalf("upload %d: %v", i, err)
+		}
+	}
+	did, err := s.Check(t.Context(), store.Check{Machine: b.ID, Gap: machine.Floor,
+		Check: machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
+		Body:  func() (*wire.CheckBody, error) { return &b.Body, nil }})
+	if err != nil || did.Asked.Logs.IsZero() {
+		t.Fatal("want an accepted check with the open request, got", did, err)
+	}
+}
+
+func probeRequests(t *testing.T, f Fixture) { // R16
+	s := f.Open(t)
+	defer s.Close()
+	b := newBox(t, s, Owner)
+	first, second := b.wish(t, s, wire.RequestProbe, 0), b.wish(t, s, wire.RequestProbe, 0)
+	b.Body.Echo.Probe = &first.Probe
+	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.Equal(second.Probe) {
+		t.Fatal(got)
+	}
+	b.Body.Echo.Probe = &second.Probe
+	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.IsZero() {
+		t.Fatal(got)
+	}
+}
