@@ -19,7 +19,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -28,7 +27,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -40,15 +38,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/capacity"
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/check"
-	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/order"
-	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/signers"
@@ -63,7 +60,8 @@ const (
 	// reasonHolds is how long agentd remembers the reason that a call of Agent.Stop announced. If
 	// it stops within this time, it reports that reason.
 	reasonHolds = 2 * time.Minute
-	// recheckEvery is the time between two updates of the blockers that agentd itself detects.
+	// recheckEvery is the time between two updates of the capacity, and of the blockers that agentd
+	// itself detects.
 	recheckEvery = 30 * time.Second
 )
 
@@ -100,6 +98,7 @@ type Agent struct {
 	certs       *certificate.Store
 	loop        atomic.Pointer[check.Loop]
 	probes      *readiness.Keeper
+	capacity    *capacity.Reader
 	sessions    *session.Manager
 	workspaces  *workspace.Manager
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
@@ -112,6 +111,8 @@ type Agent struct {
 	ordersErr   atomic.Pointer[string]   // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]   // address on which the loopback port is served
 	handingOver atomic.Bool              // this process is about to replace its program
+
+	logRequests, probeRequests *answerer
 
 	actions chan action // requests to the main loop in Run
 
@@ -164,7 +165,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 
 	rctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
+	wg.Go(func() { a.capacity.Run(rctx) })
 	wg.Go(func() { a.probes.Run(rctx) })
+	wg.Go(func() { a.answerProbes(rctx) })
+	wg.Go(func() { a.answerLogs(rctx) })
 	wg.Go(func() { a.serve(rctx) })
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx) })
@@ -199,6 +203,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.notify(daemon.SdNotifyWatchdog)
 			continue
 		case <-recheck.C:
+			a.capacity.Soon()
 			a.probes.Recheck()
 			a.stopIfLatched()
 			a.sessions.SweepSoon()
@@ -320,91 +325,24 @@ func (a *Agent) setUp(ctx context.Context) error {
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}
+	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
+	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
+	a.capacity.Init()
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
-		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }}
+		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
-		Env: a.Account.Environ(a.Getenv), Own: a.findings, Facts: a.writeFacts, Log: a.Log,
-		Changed: func() {
-			if l := a.loop.Load(); l != nil {
-				l.Kick()
-			}
+		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkSoon,
+		Facts: func() {
+			a.capacity.Read()
+			a.writeFacts()
 		}}
 	a.probes.Init()
 	return nil
 }
-
-// checks is a running check loop.
-type checks struct {
-	loop   *check.Loop
-	cancel context.CancelFunc
-	done   chan struct{}
-}
-
-// startChecks starts the check loop, unless the agent is stopped.
-func (a *Agent) startChecks() *checks {
-	if a.latched.Load() {
-		return nil
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
-		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
-		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) { return plane.New(p, gate) },
-	}}
-	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-			return plane.NewMutual(p, gate, url, source)
-		}}
-	c.loop.Init()
-	a.loop.Store(c.loop)
-	go func() { // checks.stop waits for this goroutine
-		defer close(c.done)
-		c.loop.Run(ctx)
-	}()
-	return c
-}
-
-// stop ends the loop and sends the last check.
-func (c *checks) stop(log hclog.Logger, reason string) {
-	if c == nil {
-		return
-	}
-	c.cancel()
-	<-c.done
-	if err := c.loop.Last(reason); err != nil {
-		log.Warn("cannot report the stop to the plane", "error", err)
-	}
-}
-
-// body returns the content of a check. It reads only memory, never the disk (R17).
-func (a *Agent) body() wire.CheckBody {
-	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Scope: a.record.Scope, ServiceManager: a.record.Manager}
-	b.Readiness, b.Own = a.probes.Snapshot()
-	if s := a.signers.Load(); s != nil {
-		b.Signers = *s
-	}
-	st := a.store.Status()
-	if b.Have = st.Have; st.Gate > 0 {
-		if b.Have == nil {
-			b.Have = map[string]int64{}
-		}
-		b.Have[wire.MaterialGate] = st.Gate
-	}
-	return b
-}
-
-var bootID = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
-})
 
 // findings returns the blockers that agentd itself detects (R30).
 func (a *Agent) findings() []wire.Blocker {

@@ -92,14 +92,6 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 	return plane.Orders{Client: client, Credential: cred}, nil
 }
 
-// checkAccepted tells the order.Runner that the plane has accepted a check, and whether the plane
-// announced orders in its answer.
-func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
-	if r := a.orders.Load(); r != nil {
-		r.Checked(answer.OrdersWaiting)
-	}
-}
-
 // pauseOrders makes agentd send no requests about orders until the plane accepts another check.
 func (a *Agent) pauseOrders() {
 	if r := a.orders.Load(); r != nil {

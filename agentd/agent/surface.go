@@ -222,12 +222,32 @@ func (a *Agent) stopIfLatched() {
 	}
 }
 
-// reason returns the reason that is reported to the plane when a signal stops agentd.
-func (a *Agent) reason() string {
+// announced returns the reason that a recent call of Stop announced, or "".
+func (a *Agent) announced() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.expected != "" && time.Now().Before(a.until) {
+	if time.Now().Before(a.until) {
 		return a.expected
+	}
+	return ""
+}
+
+// restartReason returns the reason that is reported to the plane before a restart.
+func (a *Agent) restartReason() string {
+	if reason := a.announced(); reason != "" {
+		return reason
+	}
+	next, err := filepath.EvalSymlinks(filepath.Join(a.Dirs.Data, place.CurrentLink))
+	if err == nil && next != a.programs {
+		return wire.ReasonHandoff
+	}
+	return wire.ReasonRestart
+}
+
+// reason returns the reason that is reported to the plane when a signal stops agentd.
+func (a *Agent) reason() string {
+	if reason := a.announced(); reason != "" {
+		return reason
 	}
 	if latch.Present(a.Dirs.Data) { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
@@ -246,7 +266,7 @@ func (a *Agent) Start() error {
 
 // Restart replaces the program of this process with the version that `current` names.
 func (a *Agent) Restart() error {
-	a.send(action{kind: actionRestart, reason: wire.ReasonRestart})
+	a.send(action{kind: actionRestart, reason: a.restartReason()})
 	return nil
 }
 
@@ -303,8 +323,11 @@ func (a *Agent) Drain(on bool) error {
 // Draining reports whether the machine refuses new sessions.
 func (a *Agent) Draining() bool { return a.draining.Load() }
 
-// Probe runs the probes and waits for them.
-func (a *Agent) Probe(ctx context.Context) error { return a.probes.Now(ctx) }
+// Probe runs the probes and waits for them. The plane gets the result with an early check.
+func (a *Agent) Probe(ctx context.Context) error {
+	defer a.checkSoon()
+	return a.probes.Now(ctx)
+}
 
 // Reload reads the credential files again and makes a check.
 func (a *Agent) Reload() {

@@ -73,6 +73,11 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 			l.Log.Warn("the plane reports that this machine was deleted; asking again to confirm it", "machine", cred.Machine)
 		} else if now.Sub(l.revokedAt) >= l.pace.doubt() {
 			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.Machine)
+			if !l.Store.Status().Revoked {
+				// The plane normally refuses this check too. If the plane was wrong and accepts it,
+				// people see why the machine is silent (R11).
+				l.Last(wire.ReasonRevoked)
+			}
 			l.askAgain = now.Add(askAgainEvery)
 			l.mu.Lock()
 			l.stopped = true

@@ -475,7 +475,7 @@ func clip(s string) string {
 
 // Last sends the last check before a stop. It has its own short deadline, because
 // the agent's context is already cancelled, and it ignores the floor (R10, R11). It
-// is called after Run has returned.
+// is called after Run has returned, or by Run itself.
 func (l *Loop) Last(reason string) error {
 	cred, ok := l.ready()
 	if !ok {

@@ -245,6 +245,7 @@ func TestChecksEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		l.Kick() // a second `revoked` answer within a minute has no effect
 		time.Sleep(24 * time.Hour)
 		at := p.times()
+		at = at[:len(at)-1] // the last check only reports the stop (R11)
 		if len(at) > 4 {
 			t.Fatalf("%d checks of a deleted machine", len(at))
 		}

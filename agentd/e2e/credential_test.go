@@ -85,7 +85,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	}
 	var refused []seen
 	for _, s := range p.Seen() {
-		if s.Status == http.StatusGone && s.Path == wire.PathCheck {
+		if s.Status == http.StatusGone && s.Path == wire.PathCheck && s.Body.Lifecycle.State == wire.SaidRunning {
 			refused = append(refused, s)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"fleet.example/fleet/core/wire/logtext"
 )
 
 // Limit is the size in bytes at which a new file is started. At most twice as much
@@ -78,7 +80,7 @@ func (l *File) Write(p []byte) (int, error) {
 func (l *File) Tail(n int) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return tail(l.kept(), n)
+	return logtext.Tail(l.kept(), n)
 }
 
 func (l *File) kept() (all []byte) {
@@ -92,14 +94,6 @@ func (l *File) kept() (all []byte) {
 	return all
 }
 
-func tail(all []byte, n int) []byte {
-	from := len(all)
-	for i := 0; i < n && from > 0; i++ {
-		from = bytes.LastIndexByte(all[:from-1], '\n') + 1
-	}
-	return all[from:]
-}
-
 // Follow writes the last n lines and then every new line, until the context ends or w fails. If
 // `after` is not empty, Follow starts after the last occurrence of this text in the log instead. If
 // the log no longer contains the text, Follow starts with the oldest line. A reader that reconnects
@@ -109,7 +103,7 @@ func (l *File) Follow(ctx context.Context, n int, after string, w io.Writer, flu
 	l.mu.Lock()
 	first := l.kept()
 	if at := bytes.LastIndex(first, []byte(after)); after == "" {
-		first = tail(first, n)
+		first = logtext.Tail(first, n)
 	} else if at >= 0 {
 		first = first[at+len(after):]
 	}

@@ -300,11 +300,13 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	// Every request can be repeated safely. This header tells net/http that it is allowed to retry
 	// the request if a kept connection turns out to be closed. net/http does not send the header.
 	req.Header["X-Idempotency-Key"] = nil
-	client, limit := c.http, wire.MaxAnswer
-	if path == wire.PathOrderClaim {
-		patient := *c.http
-		patient.Timeout = claimTimeout
-		client, limit = &patient, wire.MaxOrderAnswer
+	client, limit := *c.http, wire.MaxAnswer
+	switch route, _, _ := strings.Cut(path, "?"); route {
+	case wire.PathOrderClaim:
+		client.Timeout, limit = claimTimeout, wire.MaxOrderAnswer
+	case wire.PathLogUpload:
+		client.Timeout = uploadTimeout
+		req.Header.Set("Content-Type", "application/gzip")
 	}
 	resp, err := client.Do(req)
 	if err != nil {

@@ -15,13 +15,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -30,9 +33,14 @@ import (
 
 const (
 	// Every is the time between two runs of the probes.
-	Every     = 5 * time.Minute
-	deadline  = time.Minute
-	maxOutput = 1 << 20
+	Every = 5 * time.Minute
+	// firstRetry replaces Every after a probe has found a blocker. The time then doubles up to Every.
+	firstRetry = 15 * time.Second
+	// numbersFor is how long regular runs keep findings in which only numbers have changed. New
+	// numbers after each run would change every tenth check of an idle machine with a warning.
+	numbersFor = 30 * time.Minute
+	deadline   = time.Minute
+	maxOutput  = 1 << 20
 )
 
 // Keeper holds the current blockers.
@@ -49,9 +57,10 @@ type Keeper struct {
 	Changed func()
 	Log     hclog.Logger
 
-	ask     chan chan struct{}
-	soon    chan struct{}
-	looking sync.Mutex
+	ask       chan chan struct{}
+	soon      chan struct{}
+	looking   sync.Mutex
+	numbersAt time.Time // when byProbe was last replaced; only the goroutine of Run uses it
 
 	mu       sync.Mutex
 	probed   bool // every probe has had a result
@@ -71,24 +80,56 @@ func (k *Keeper) Init() {
 
 // Run runs the probes at once, then regularly and on request, until the context
 // ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
+
+func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
+	retry := firstRetry
+	var done chan struct{}
 	for {
-		k.probe(ctx)
-		// The random part keeps many machines from probing at the same time.
-		t := time.NewTimer(Every + time.Duration(rand.Int64N(int64(Every/10))))
+		probe(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if done != nil {
+			close(done)
+			done = nil
+		}
+		wait := Every
+		if k.blocked() {
+			wait, retry = retry, min(2*retry, Every)
+		} else {
+			retry = firstRetry
+		}
 		select {
 		case <-ctx.Done():
-			t.Stop()
 			return
-		case <-t.C:
+		case <-time.After(wait + rand.N(wait/10)): // the random part keeps many machines from probing at the same time
+			continue
 		case <-k.soon:
-			t.Stop()
-		case done := <-k.ask:
-			t.Stop()
-			k.probe(ctx)
-			close(done)
+		case done = <-k.ask:
+			retry = firstRetry // a person is probably working on the remedy
+		}
+		k.numbersAt = time.Time{}
+	}
+}
+
+// blocked reports whether only another run of the probes can make the machine ready. The blockers
+// that agentd itself detects need no probes.
+func (k *Keeper) blocked() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, found := range k.byProbe {
+		if slices.ContainsFunc(found, wire.Blocker.Blocks) {
+			return true
 		}
 	}
+	return !k.probed
+}
+
+// sameButForNumbers reports whether two blockers differ at most in the numbers of their details.
+func sameButForNumbers(a, b wire.Blocker) bool {
+	return a.Code == b.Code && a.Severity == b.Severity && a.Remedy == b.Remedy &&
+		slices.Equal(strings.FieldsFunc(a.Detail, unicode.IsDigit), strings.FieldsFunc(b.Detail, unicode.IsDigit))
 }
 
 // Now runs the probes, and waits until they have finished or the context ends.
@@ -107,7 +148,7 @@ func (k *Keeper) Now(ctx context.Context) error {
 	}
 }
 
-// Soon makes the probes run again, because Facts has new content. It does not wait.
+// Soon makes the probes run again, because their result has probably changed. It does not wait.
 func (k *Keeper) Soon() {
 	select {
 	case k.soon <- struct{}{}:
@@ -140,7 +181,10 @@ func (k *Keeper) probe(ctx context.Context) {
 				complete = false
 			}
 		}
-		k.byProbe = found
+		same := func(a, b []wire.Blocker) bool { return slices.EqualFunc(a, b, sameButForNumbers) }
+		if time.Since(k.numbersAt) >= numbersFor || !maps.EqualFunc(found, k.byProbe, same) {
+			k.byProbe, k.numbersAt = found, time.Now()
+		}
 		k.probed = k.probed || complete
 	}
 	if failure != "" && failure != k.failure {

@@ -112,6 +112,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	m.Prepare()
 	m.Log.Info("session started", "session", id)
+	if m.Started != nil {
+		m.Started()
+	}
 	return id, nil
 }
 

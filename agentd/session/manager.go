@@ -63,6 +63,8 @@ type Manager struct {
 	Machine func() string
 	Log     hclog.Logger
 	Changed func() // called when the result of Unusable has changed
+	// Started, if it is not nil, is called after a session has started. It must not block.
+	Started func()
 
 	mu         sync.Mutex
 	starting   map[string]bool

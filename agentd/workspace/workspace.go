@@ -484,7 +484,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 			}
 			if err != nil {
 				done.Cleanup, done.Tail = err.Error(), tail
-				m.Log.Warn("cleanup failed", "workspace", name, "error", err)
+				m.Log.Warn("cleanup failed", "workspace", name) // the error can name the shell or the directory (R39)
 			}
 		}
 		r.Cleaned = true

@@ -66,6 +66,7 @@ const (
 	InstallationFile = "installation"
 	SignersFile      = "signers"       // the keys whose signed statements the machine accepts
 	OrderSignersFile = "order-signers" // the keys that can sign only orders
+	LogRequestFile   = "log-request"   // the last request for the log that agentd has answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LatchFile        = "latch"
 	DrainFile        = "drain" // exists while the machine starts no new sessions

@@ -1,0 +1,123 @@
+package agent
+
+import (
+	"context"
+	"crypto/tls"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/capacity"
+	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/clock"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/wire"
+)
+
+// checks is a running check loop.
+type checks struct {
+	loop   *check.Loop
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// startChecks starts the check loop, unless the agent is stopped.
+func (a *Agent) startChecks() *checks {
+	if a.latched.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
+		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
+		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) { return plane.New(p, gate) },
+	}}
+	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
+		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+			return plane.NewMutual(p, gate, url, source)
+		}}
+	c.loop.Init()
+	a.loop.Store(c.loop)
+	go func() { // checks.stop waits for this goroutine
+		defer close(c.done)
+		c.loop.Run(ctx)
+	}()
+	return c
+}
+
+// stop ends the loop and sends the last check.
+func (c *checks) stop(log hclog.Logger, reason string) {
+	if c == nil {
+		return
+	}
+	c.cancel()
+	<-c.done
+	if err := c.loop.Last(reason); err != nil {
+		log.Warn("cannot report the stop to the plane", "error", err)
+	}
+}
+
+// body returns the content of a check. It reads only memory, never the disk (R17).
+func (a *Agent) body() wire.CheckBody {
+	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds}
+	// Read the echo before the readiness, so that the readiness is never older than the echoed request.
+	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
+	b.Capacity = a.capacity.Last()
+	b.Readiness, b.Own = a.probes.Snapshot()
+	if s := a.signers.Load(); s != nil {
+		b.Signers = *s
+	}
+	st := a.store.Status()
+	if b.Have = st.Have; st.Gate > 0 {
+		if b.Have == nil {
+			b.Have = map[string]int64{}
+		}
+		b.Have[wire.MaterialGate] = st.Gate
+	}
+	return b
+}
+
+var bootID = sync.OnceValue(func() string {
+	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(b))
+})
+
+// checkSoon asks for a check as soon as the floor allows (R10).
+func (a *Agent) checkSoon() {
+	if l := a.loop.Load(); l != nil {
+		l.Kick()
+	}
+}
+
+// checkAccepted passes on the requests and the announcement of orders in the plane's answer. It does
+// not wait.
+func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
+	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
+	a.probeRequests.offer(answer.Requests.Probe, 0)
+	if r := a.orders.Load(); r != nil {
+		r.Checked(answer.OrdersWaiting)
+	}
+}
+
+// measure returns the exact capacity of the machine. It uses the disk.
+func (a *Agent) measure() (wire.Capacity, error) {
+	c, err := capacity.System(a.Dirs.Data)
+	c.Sessions = a.sessions.Running()
+	if r := a.orders.Load(); r != nil && c.Sessions > 0 {
+		for _, e := range r.Journal.Orders() {
+			if e.State == wire.OrderRunning && c.Sessions > 0 { // each order runs as a session
+				c.Orders++
+				c.Sessions--
+			}
+		}
+	}
+	return c, err
+}

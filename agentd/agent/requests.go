@@ -1,0 +1,150 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/logtext"
+)
+
+// answeredKinds is the value of wire.CheckBody.Answers.
+var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
+
+// answerer answers one kind of the plane's requests (R16).
+//
+// The check loop only hands a request over, so no disk, probe or upload delays a check (R17). The
+// plane repeats an open request in every answer. A request that is dropped, that fails, or that a
+// restart interrupts therefore comes again with the next check.
+type answerer struct {
+	next chan request
+	echo atomic.Pointer[time.Time] // the last answered request; nil: none in this run
+}
+
+type request struct {
+	at    time.Time
+	lines int // only in a request for the log
+}
+
+func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
+
+// offer replaces the request that waits. A nil time means that no request is open. Only the check
+// loop calls offer, so the send never blocks.
+func (w *answerer) offer(at *time.Time, lines int) {
+	select {
+	case <-w.next:
+	default:
+	}
+	if at == nil {
+		return
+	}
+	// A time that cannot be encoded again would spoil the body of every later check.
+	if _, err := at.MarshalText(); err == nil {
+		w.next <- request{*at, lines}
+	}
+}
+
+// run calls answer for each request that has not been answered yet, until the context ends. answer
+// sets w.echo if it succeeds.
+func (w *answerer) run(ctx context.Context, answer func(request)) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case r := <-w.next:
+			if last := w.echo.Load(); last == nil || !last.Equal(r.at) {
+				answer(r)
+			}
+		}
+	}
+}
+
+// The plane can ask for probesPerWindow runs of the probes in probeWindow. Further requests wait. A
+// plane that was taken over could otherwise make the machine run its probes after every check.
+const (
+	probesPerWindow = 5
+	probeWindow     = 5 * time.Minute
+)
+
+// answerProbes runs the probes when the plane asks, until the context ends.
+func (a *Agent) answerProbes(ctx context.Context) {
+	var ran [probesPerWindow]time.Time
+	oldest := 0
+	a.probeRequests.run(ctx, func(r request) {
+		if time.Since(ran[oldest]) < probeWindow {
+			return
+		}
+		ran[oldest], oldest = time.Now(), (oldest+1)%len(ran)
+		if a.probes.Now(ctx) == nil {
+			a.probeRequests.echo.Store(&r.at)
+			a.checkSoon()
+		}
+	})
+}
+
+// answerLogs uploads the log when the plane asks, until the context ends.
+func (a *Agent) answerLogs(ctx context.Context) {
+	logged := ""
+	a.logRequests.run(ctx, func(r request) {
+		switch err := a.answerLog(ctx, r); {
+		case err == nil:
+			logged = ""
+			a.logRequests.echo.Store(&r.at)
+		case ctx.Err() == nil && err.Error() != logged:
+			logged = err.Error()
+			a.Log.Warn("cannot upload the log; trying again after each check", "error", err)
+		}
+	})
+}
+
+// answerLog uploads the log, unless an earlier run of agentd has answered the same request.
+func (a *Agent) answerLog(ctx context.Context, r request) error {
+	note, value := filepath.Join(a.Dirs.Data, place.LogRequestFile), r.at.UTC().Format(time.RFC3339Nano)+"\n"
+	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
+		return nil
+	}
+	defer debug.FreeOSMemory() // the log and the compressor need several MiB
+	// Nobody can interrupt a read from a disk that hangs. If agentd exits or restarts meanwhile, this
+	// goroutine ends with the program.
+	read := make(chan []byte, 1)
+	go func() { read <- a.LogFile.Tail(cmp.Or(r.lines, wire.DefaultLogLines)) }()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case lines := <-read:
+		if err := a.uploadLog(ctx, r.at, lines); err != nil {
+			return err
+		}
+	}
+	a.Log.Info("uploaded the log at the plane's request")
+	if err := durable.WriteFile(note, []byte(value), 0o600); err != nil {
+		a.Log.Warn("cannot record that the request for the log is answered", "error", err)
+	}
+	return nil
+}
+
+func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) error {
+	if a.latched.Load() {
+		return errors.New("a person stopped this agent")
+	}
+	packed, truncated := logtext.Pack(logfile.WithoutPaths(lines))
+	c, cred, err := a.loop.Load().Connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	client, ok := c.(*plane.Client)
+	if !ok {
+		return errors.New("this connection does not support uploads")
+	}
+	return client.UploadLog(ctx, cred, request, packed, truncated)
+}

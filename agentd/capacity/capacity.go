@@ -1,0 +1,150 @@
+// Package capacity measures what the machine can take: processors, load, free memory, free disk
+// space and running work. It must not know the plane or the probes.
+//
+// A check takes the last values from memory, so a disk that hangs delays only the Reader (R17).
+//
+// The plane writes nothing for a check whose body is unchanged, so the values of an idle machine
+// must stay the same. Rounding alone is not enough: a value at the edge between two steps would jump
+// back and forth. A reported value therefore stays until the measured value is well past that edge.
+package capacity
+
+import (
+	"context"
+	"math"
+	"math/bits"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	busyEvery  = 2 * time.Second  // the time between two measurements while sessions or orders run
+	crossedGap = 15 * time.Second // the shortest time between two calls of Reader.Crossed
+)
+
+// Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
+type Reader struct {
+	// Measure returns the exact values. It is allowed to use the disk. After an error, the last
+	// values stay.
+	Measure func() (wire.Capacity, error)
+	// Crossed is called when free memory or disk space has crossed the limit of a blocker, in either
+	// direction. It must not block.
+	Crossed func()
+
+	soon, started chan struct{}
+	last          atomic.Pointer[wire.Capacity]
+
+	mu        sync.Mutex // held during a measurement, so that an older result never replaces a newer one
+	floors    floors
+	crossedAt time.Time
+}
+
+// Init must be called before any other method.
+func (r *Reader) Init() { r.soon, r.started = make(chan struct{}, 1), make(chan struct{}, 1) }
+
+// Last returns the rounded values, or nil before the first measurement. It never waits.
+func (r *Reader) Last() *wire.Capacity { return r.last.Load() }
+
+// Soon asks for a measurement. It does not wait.
+func (r *Reader) Soon() { poke(r.soon) }
+
+// WorkStarted makes the Reader measure often, until no session or order runs. It does not wait.
+func (r *Reader) WorkStarted() { poke(r.started) }
+
+func poke(ch chan struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// Run measures at once and then on request, until the context ends. On an idle machine it has no
+// timer, because waking the process costs more than a measurement.
+func (r *Reader) Run(ctx context.Context) {
+	var busy <-chan time.Time
+	r.Soon()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.started:
+			if busy == nil {
+				busy = time.After(busyEvery)
+			}
+			continue
+		case <-busy:
+		case <-r.soon:
+		}
+		r.Read()
+		busy = nil
+		if c := r.Last(); c != nil && c.Sessions+c.Orders > 0 {
+			busy = time.After(busyEvery)
+		}
+	}
+}
+
+// Read measures now, and waits for the result.
+func (r *Reader) Read() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c, err := r.Measure()
+	if err != nil {
+		return // the probes read the same sources, and log the error
+	}
+	before, below := r.Last(), floorsOf(c)
+	if before == nil {
+		before, r.floors = &wire.Capacity{}, below
+	}
+	c.Load = steadyLoad(before.Load, c.Load)
+	c.MemoryBytes = steadyBytes(before.MemoryBytes, c.MemoryBytes)
+	c.DiskBytes = steadyBytes(before.DiskBytes, c.DiskBytes)
+	r.last.Store(&c)
+	if below != r.floors && time.Since(r.crossedAt) >= crossedGap {
+		r.floors, r.crossedAt = below, time.Now()
+		r.Crossed()
+	}
+}
+
+// floors says which limits of the blockers disk_floor and memory_floor the machine is below (R30).
+type floors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
+
+func floorsOf(c wire.Capacity) floors {
+	return floors{c.DiskBytes < 256<<20, c.DiskBytes < 1<<30, c.MemoryBytes < 64<<20, c.MemoryBytes < 256<<20}
+}
+
+// step returns the unit to which a size is rounded: 3 to 6 percent of it, and at least 16 MiB.
+func step(size int64) int64 { return 1 << max(24, bits.Len64(uint64(size))-5) }
+
+// steadyBytes rounds a size down. The reported size stays until the measured size is half a step
+// past an edge.
+func steadyBytes(reported, measured int64) int64 {
+	if s, off := step(reported), measured-reported; off >= -s/2 && off < s+s/2 {
+		return reported
+	}
+	return measured - measured%step(measured)
+}
+
+// steadyLoad rounds a load to a multiple of 0.5. The reported load stays until the measured load
+// differs by 0.4 and by an eighth.
+func steadyLoad(reported, measured float64) float64 {
+	if math.Abs(measured-reported) < max(0.4, reported/8) {
+		return reported
+	}
+	return math.Round(2*measured) / 2
+}
+
+// System measures the processors, the load, the free memory and the free disk space of a directory.
+func System(dir string) (c wire.Capacity, err error) {
+	c.CPUs = runtime.NumCPU()
+	if c.Load, err = load(); err != nil {
+		return c, err
+	}
+	if c.MemoryBytes, err = freeMemory(); err != nil {
+		return c, err
+	}
+	c.DiskBytes, err = freeDisk(dir)
+	return c, err
+}

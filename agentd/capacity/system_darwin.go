@@ -1,0 +1,35 @@
+package capacity
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+func load() (float64, error) {
+	// The value is a struct loadavg: three numbers of 32 bits, padding, and their scale in 64 bits.
+	b, err := unix.SysctlRaw("vm.loadavg")
+	if err != nil {
+		return 0, err
+	}
+	if len(b) < 24 {
+		return 0, errors.New("vm.loadavg is too short")
+	}
+	return float64(binary.NativeEndian.Uint32(b[4:])) / float64(max(1, binary.NativeEndian.Uint64(b[16:]))), nil
+}
+
+func freeMemory() (int64, error) {
+	percent, err := unix.SysctlUint32("kern.memorystatus_level")
+	if err != nil {
+		return 0, err
+	}
+	total, err := unix.SysctlUint64("hw.memsize")
+	return int64(total/100) * int64(percent), err
+}
+
+func freeDisk(dir string) (int64, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+	return int64(st.Bavail) * int64(st.Bsize), err
+}

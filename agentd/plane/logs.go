@@ -1,0 +1,28 @@
+package plane
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/wire"
+)
+
+// uploadTimeout limits the time of an upload, which must also succeed over a slow connection.
+const uploadTimeout = 2 * time.Minute
+
+// UploadLog answers a request for the log. packed and truncated are the results of logtext.Pack.
+func (c *Client) UploadLog(ctx context.Context, cred credential.Credential, request time.Time, packed []byte, truncated bool) error {
+	q := url.Values{"request": {request.UTC().Format(time.RFC3339Nano)}, "truncated": {strconv.FormatBool(truncated)}}
+	var receipt wire.LogReceipt
+	if err := c.post(ctx, wire.PathLogUpload+"?"+q.Encode(), cred, "", packed, &receipt); err != nil {
+		return err
+	}
+	if receipt.Machine != cred.Machine {
+		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
+	}
+	return nil
+}
