@@ -79,7 +79,9 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	"show":     func(b Behalf, _ Reach) *command.Command { return reads(b, showCommand()) },
 	"audit":    func(b Behalf, _ Reach) *command.Command { return reads(b, auditCommand()) },
 	"sessions": func(b Behalf, reach Reach) *command.Command { return reads(b, sessionsCommand(reach), "watch") },
-	"logs":     func(b Behalf, reach Reach) *command.Command { return reads(b, agentLogsCommand(reach), "f") },
+	"logs": func(b Behalf, reach Reach) *command.Command {
+		return reads(b, agentLogsCommand(reach), "f", "request", "uploaded")
+	},
 	"file": func(b Behalf, reach Reach) *command.Command {
 		c := fileCommand(reach)
 		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls, and cat of small files; fleet-front prints the large ones, because it can continue after a lost connection

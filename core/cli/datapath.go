@@ -13,7 +13,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -45,7 +44,7 @@ func DataPath(reach Reach) []*command.Command {
 		execCommand(reach), shellCommand(reach), sessionsCommand(reach), attachCommand(reach), killCommand(reach),
 		agentLogsCommand(reach), cpCommand(reach), fileCommand(reach), forwardCommand(reach), workspaceCommand(reach),
 		stopCommand(reach), startCommand(reach), restartCommand(reach),
-		drainCommand(reach), undrainCommand(reach), orderCommand(reach),
+		drainCommand(reach), undrainCommand(reach), probeCommand(reach), orderCommand(reach),
 	}
 }
 
@@ -175,45 +174,6 @@ func checkSession(word string) error {
 		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
 	}
 	return nil
-}
-
-func agentLogsCommand(reach Reach) *command.Command {
-	spec := fanout.Spec{Does: "show its log", Linked: true, Streams: true}
-	return &command.Command{Name: "logs", Group: groupReach, Args: "MACHINE|SELECTOR", Summary: "show the log of the agent", Max: 1,
-		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with data, " +
-			"or with data_b64 if it is not UTF-8, and the result of a machine follows its last line. With -f, fleet connects " +
-			"again after a lost connection or a restart of the agent, and continues where the log stopped.",
-		Flags: append([]ufcli.Flag{
-			&ufcli.BoolFlag{Name: "f", Aliases: []string{"follow"}, Usage: "keep printing new lines"},
-			&ufcli.IntFlag{Name: "n", Aliases: []string{"lines"}, Value: 100, Usage: "start with the last `N` lines"},
-			&ufcli.BoolFlag{Name: "jsonl", Usage: "print JSON Lines"},
-		}, spec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error {
-			if c.Int("n") < 0 {
-				return fault.Usagef("-n must be at least 0, not %d", c.Int("n"))
-			}
-			sel, err := spec.Parse(c)
-			if err != nil {
-				return err
-			}
-			machines, err := sel.Machines(ctx, c, reach.Find)
-			if err == nil && sel.Many() && c.Bool("f") {
-				err = endless(c, "logs -f", machines)
-			}
-			if err != nil {
-				return err
-			}
-			return sel.Each(ctx, c, machines, reached(reach, func(ctx context.Context, o *fanout.One, t Target, a *agentclient.Client) (fanout.Outcome, error) {
-				out := o.Out
-				if !c.Bool("jsonl") {
-					out = printable.Lines(out) // escape control characters, because the log contains text of the plane and of plugins
-				}
-				if c.Bool("f") {
-					return fanout.Outcome{Printed: true}, a.FollowLogs(ctx, c.Int("n"), connections(c, t), out)
-				}
-				return fanout.Outcome{Printed: true}, a.Logs(ctx, c.Int("n"), out)
-			}), nil)
-		}}
 }
 
 // connections returns the function that reports a lost and a restored connection.

@@ -39,6 +39,17 @@ func ageOf(s *float64) string {
 	return age(time.Duration(*s * float64(time.Second)))
 }
 
+// byteSize formats a number of bytes as one word: 512MiB, 7.5GiB.
+func byteSize(n int64) string {
+	switch {
+	case n < 1<<30:
+		return fmt.Sprintf("%dMiB", n>>20)
+	case n < 1<<40:
+		return fmt.Sprintf("%.1fGiB", float64(n)/(1<<30))
+	}
+	return fmt.Sprintf("%.1fTiB", float64(n)/(1<<40))
+}
+
 // shadeOf returns the color for a state.
 func shadeOf(word string) shade {
 	switch word {

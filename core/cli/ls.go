@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"strings"
 	"time"
 
 	ufcli "github.com/urfave/cli/v2"
@@ -19,8 +20,16 @@ import (
 func lsCommand() *command.Command {
 	return &command.Command{Name: "ls", Group: groupMachine, Summary: "list the machines that the plane knows",
 		Help: `PRESENCE says whether the plane has heard from the machine recently. LIFECYCLE says whether
-its agent runs. READINESS says whether something blocks work.`,
+its agent runs. READINESS says whether something blocks work.
+
+A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot, a logout or kill),
+update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
+
+-o wide adds the rounded capacity from the last check, the agent's version, the account and host of
+your link, and the labels. --sort puts the machine with the most room first.`,
 		Flags: append(append(command.JSONFlags(true), fanout.SelectFlags()...),
+			&ufcli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` of the table: wide adds more columns"},
+			&ufcli.StringFlag{Name: "sort", Value: "name", Usage: "sort by `KEY`: " + sortKeys},
 			&ufcli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "keep the list up to date; with --jsonl, print each change"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			f, err := fanout.Filter(c)
@@ -30,11 +39,15 @@ its agent runs. READINESS says whether something blocks work.`,
 			if c.Bool("watch") && c.Bool("json") {
 				return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
 			}
+			view, err := listViewOf(c)
+			if err != nil {
+				return err
+			}
 			return onPlane(c, func(p *planeclient.Client) error {
 				if c.Bool("watch") {
-					return watchMachines(ctx, c, func(ctx context.Context) (wire.Machines, error) { return p.Machines(ctx, f) })
+					return watchMachines(ctx, c, view, func(ctx context.Context) (wire.Machines, error) { return p.Machines(ctx, f) })
 				}
-				if c.Bool("jsonl") {
+				if c.Bool("jsonl") && view.room == nil {
 					return streamMachines(ctx, c, p, f)
 				}
 				list, err := p.Machines(ctx, f)
@@ -42,7 +55,8 @@ its agent runs. READINESS says whether something blocks work.`,
 					return err
 				}
 				noteRefused(c, list)
-				return printMachines(c, list)
+				view.sort(list.Machines)
+				return printMachines(c, view, list)
 			})
 		}}
 }
@@ -96,8 +110,15 @@ func printMachine(c *command.Call, m wire.Machine) error {
 	return c.Print(m)
 }
 
-func printMachines(c *command.Call, list wire.Machines) error {
+func printMachines(c *command.Call, view listView, list wire.Machines) error {
 	switch {
+	case c.Bool("jsonl"):
+		for _, m := range list.Machines {
+			if err := printMachine(c, m); err != nil {
+				return err
+			}
+		}
+		return nil
 	case c.Bool("json"):
 		if list.Machines == nil {
 			list.Machines = []wire.Machine{}
@@ -108,20 +129,32 @@ func printMachines(c *command.Call, list wire.Machines) error {
 		c.Notef("no machines")
 		return nil
 	}
-	return machineGrid(list.Machines).write(screenOf(c))
+	return view.grid(list.Machines).write(screenOf(c))
 }
 
 func machineGrid(machines []wire.Machine) *grid {
 	g := &grid{head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, flex: []int{0, 4, 5}}
 	for _, m := range machines {
-		ready := m.Readiness.State
-		if ready == wire.Blocked && len(m.Readiness.Blockers) > 0 {
-			ready = blockerWord(m.Readiness.Blockers)
-		}
 		g.add(cell{text: shown(m.Name, m.ID)}, cell{m.Presence, shadeOf(m.Presence)}, cell{text: ageOf(m.LastCheckAgeS)},
-			cell{m.Lifecycle.State, shadeOf(m.Lifecycle.State)}, cell{ready, shadeOf(m.Readiness.State)}, cell{text: m.Owner})
+			cell{lifecycleWords(m.Lifecycle), shadeOf(m.Lifecycle.State)}, cell{readinessWords(m.Readiness), shadeOf(m.Readiness.State)}, cell{text: m.Owner})
 	}
 	return g
+}
+
+// lifecycleWords returns the state of an agent, and the reason if the agent is stopped.
+func lifecycleWords(l wire.MachineLifecycle) string {
+	if l.State == wire.LifecycleStopped && l.Reason != nil {
+		return l.State + " (" + *l.Reason + ")"
+	}
+	return l.State
+}
+
+// readinessWords returns the state, or the blockers of a blocked machine.
+func readinessWords(r wire.MachineReadiness) string {
+	if r.State == wire.Blocked && len(r.Blockers) > 0 {
+		return blockerWord(r.Blockers)
+	}
+	return r.State
 }
 
 // blockerWord returns the first blocker and the number of others.
@@ -143,14 +176,14 @@ func blockerWord(b []wire.Blocker) string {
 
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
 // reports this once and tries again.
-func watchMachines(ctx context.Context, c *command.Call, fetch func(context.Context) (wire.Machines, error)) error {
+func watchMachines(ctx context.Context, c *command.Call, view listView, fetch func(context.Context) (wire.Machines, error)) error {
 	list, err := fetch(ctx)
 	if err != nil {
 		return err
 	}
-	draw := watchLines(c)
+	draw := watchLines(c, view)
 	if !c.Bool("jsonl") && command.IsTerminal(c.Stdout) && c.Getenv("TERM") != "dumb" {
-		draw = watchScreen(c)
+		draw = watchScreen(c, view)
 	}
 	lost := false
 	for {
@@ -158,7 +191,7 @@ func watchMachines(ctx context.Context, c *command.Call, fetch func(context.Cont
 		switch {
 		case err == nil:
 			lost = false
-			planeclient.SortMachines(list.Machines)
+			view.sort(list.Machines)
 			if err := draw(list.Machines); err != nil {
 				return err
 			}
@@ -178,13 +211,13 @@ func watchMachines(ctx context.Context, c *command.Call, fetch func(context.Cont
 }
 
 // watchScreen returns a function that replaces the list on the screen.
-func watchScreen(c *command.Call) func([]wire.Machine) error {
+func watchScreen(c *command.Call, view listView) func([]wire.Machine) error {
 	return func(list []wire.Machine) error {
 		var b bytes.Buffer
 		s := screenOf(c)
 		s.w = &b
 		b.WriteString("\x1b[H\x1b[2J")
-		if err := machineGrid(list).write(s); err != nil {
+		if err := view.grid(list).write(s); err != nil {
 			return err
 		}
 		_, err := c.Stdout.Raw().Write(b.Bytes())
@@ -194,7 +227,7 @@ func watchScreen(c *command.Call) func([]wire.Machine) error {
 
 // watchLines returns a function that prints each machine that changed or is no longer in the list.
 // The time of the last check does not count as a change.
-func watchLines(c *command.Call) func([]wire.Machine) error {
+func watchLines(c *command.Call, view listView) func([]wire.Machine) error {
 	before := map[string]wire.Machine{}
 	return func(list []wire.Machine) error {
 		now := make(map[string]wire.Machine, len(list))
@@ -202,11 +235,14 @@ func watchLines(c *command.Call) func([]wire.Machine) error {
 			m.Schema = wire.SchemaMachine
 			still := m
 			still.LastCheck, still.LastCheckAgeS = nil, nil
+			if !view.wide && !c.Bool("jsonl") {
+				still.Capacity, still.Readiness.At = nil, nil // the line would be the same as before
+			}
 			now[m.ID] = still
 			if was, ok := before[m.ID]; ok && reflect.DeepEqual(was, still) {
 				continue
 			}
-			if err := printChange(c, m); err != nil {
+			if err := printChange(c, view, m); err != nil {
 				return err
 			}
 		}
@@ -227,11 +263,15 @@ func watchLines(c *command.Call) func([]wire.Machine) error {
 	}
 }
 
-func printChange(c *command.Call, m wire.Machine) error {
+func printChange(c *command.Call, view listView, m wire.Machine) error {
 	if c.Bool("jsonl") {
 		return c.Print(m)
 	}
-	_, err := c.Stdout.Printf("%s  %s  %s  %s\n", shown(m.Name, m.ID), m.Presence, m.Lifecycle.State, m.Readiness.State)
+	line := []string{shown(m.Name, m.ID), m.Presence, lifecycleWords(m.Lifecycle), m.Readiness.State}
+	if view.wide {
+		line = append(line, view.wideColumns(m)...)
+	}
+	_, err := c.Stdout.Printf("%s\n", strings.Join(line, "  "))
 	return err
 }
 

@@ -69,17 +69,12 @@ func describe(out *command.Text, m wire.Machine) error {
 	}
 	row("lifecycle", "%s", life)
 	row("readiness", "%s", m.Readiness.State)
-	for _, x := range m.Readiness.Blockers {
-		severity := x.Severity
-		if severity == "" {
-			severity = wire.SeverityBlock
-		}
-		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
-		if remedy := fault.SuggestedBy("the machine", x.Remedy); remedy != "" {
-			w.Printf("    %s\n", remedy)
-		}
-	}
+	printBlockers(w, m.Readiness.Blockers)
 	row("accepting", "%t", m.Accepting)
+	if c := m.Capacity; c != nil {
+		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", many(c.CPUs, "processor", "processors"), c.Load, byteSize(c.MemoryBytes), byteSize(c.DiskBytes))
+		row("running", "%s, %s", many(c.Sessions, "session", "sessions"), many(c.Orders, "order", "orders"))
+	}
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
 	if at := m.Credential.ExpiresAt; at != nil {
 		cred += ", certificate until " + at.String()
@@ -109,6 +104,9 @@ func describe(out *command.Text, m wire.Machine) error {
 	if n := m.Orders; n.Waiting+n.Running > 0 {
 		row("orders", "%d waiting, %d running", n.Waiting, n.Running)
 	}
+	if at := m.Requests.Logs; at != nil {
+		row("log", "requested at %s, not uploaded yet", at)
+	}
 	if m.CloneSuspected {
 		row("clone", "two machines use this credential, probably because a disk was copied. Run fleet")
 		w.Printf("%-12s %s\n", "", "rotate. The first machine to check keeps the credential. Install the other one again.")
@@ -129,4 +127,18 @@ func agentWords(a wire.MachineAgent) string {
 	add(a.Scope+" scope", a.Scope)
 	add(a.ServiceManager, a.ServiceManager)
 	return strings.Join(parts, ", ")
+}
+
+// printBlockers prints each blocker with its remedy.
+func printBlockers(w *command.Text, all []wire.Blocker) {
+	for _, x := range all {
+		severity := x.Severity
+		if severity == "" {
+			severity = wire.SeverityBlock
+		}
+		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
+		if remedy := fault.SuggestedBy("the machine", x.Remedy); remedy != "" {
+			w.Printf("    %s\n", remedy)
+		}
+	}
 }

@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +21,10 @@ func waitCommand() *command.Command {
 	spec := fanout.Spec{Does: "wait for it", Cheap: true}
 	return &command.Command{Name: "wait", Group: groupMachine, Args: "MACHINE|SELECTOR", Summary: "wait until a machine reaches a state", Max: 1,
 		Help: `A machine is ready if it is present, its agent runs, and nothing blocks work. Selectors are
-evaluated once, at the start. If --timeout ends first, the exit code is 8.`,
+evaluated once, at the start. If --timeout ends first, the exit code is 8.
+
+With --for ready, fleet asks a blocked machine to run its probes again, if you manage that machine.
+After a restart or an update, only the new agent's probes count.`,
 		Flags: append(append(command.JSONFlags(true),
 			&ufcli.StringFlag{Name: "for", Usage: "`STATE`: present, ready, stopped or absent", Value: wire.Present},
 			command.DurationFlag("timeout", "give up after `D`; 0 means no limit", 0)), spec.Flags()...),
@@ -37,11 +42,14 @@ evaluated once, at the start. If --timeout ends first, the exit code is 8.`,
 				if err != nil {
 					return err
 				}
-				fetch := p.Machine
+				fetch, asking := p.Machine, make(chan struct{}, maxAsking)
 				if len(machines) > 1 {
 					fetch = newRows(p, sel.Selector()).row
 				}
 				return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+					if c.String("for") == wire.Ready {
+						return waitFor(ctx, o, test, probeIfBlocked(p, fetch, asking))
+					}
 					return waitFor(ctx, o, test, fetch)
 				}, nil)
 			})
@@ -79,6 +87,30 @@ func waitFor(ctx context.Context, o *fanout.One, test func(wire.Machine) bool, f
 		_, err := c.Stdout.Printf("%s  %s\n", shown(m.Name, m.ID), words)
 		return err
 	}}, nil
+}
+
+// maxAsking limits how many requests to probe fleet wait sends at the same time.
+const maxAsking = 16
+
+// probeIfBlocked returns a function like fetch, for one machine. When that function first finds the
+// machine blocked, it asks the machine to run its probes. It ignores a refusal: everybody who can
+// read can wait, and a blocked machine also probes by itself.
+func probeIfBlocked(p *planeclient.Client, fetch func(context.Context, string) (wire.Machine, error), asking chan struct{}) func(context.Context, string) (wire.Machine, error) {
+	asked := false
+	return func(ctx context.Context, id string) (wire.Machine, error) {
+		m, err := fetch(ctx, id)
+		if err != nil || asked || m.Readiness.State != wire.Blocked || !slices.Contains(m.Agent.Answers, wire.RequestProbe) {
+			return m, err
+		}
+		select {
+		case asking <- struct{}{}:
+			_, err := p.Ask(ctx, id, wire.RequestProbe)
+			asked = !unreachable(err)
+			<-asking
+		case <-ctx.Done():
+		}
+		return m, nil
+	}
 }
 
 // rows fetches all selected machines with one request, so that waiting for a thousand machines
@@ -161,9 +193,21 @@ func await(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, wa
 func notYet(m wire.Machine, want string, limit time.Duration) error {
 	name := shown(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
-		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is stopped", limit, name, want).
+		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is %s", limit, name, want, clean(lifecycleWords(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
-	return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: it is %s, %s, %s", limit, name, want,
+	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: it is %s, %s, %s", limit, name, want,
 		m.Presence, m.Lifecycle.State, m.Readiness.State)
+	var remedies []string
+	for _, b := range m.Readiness.Blockers {
+		if want != wire.Ready || !b.Blocks() {
+			continue
+		}
+		f.Msg += fmt.Sprintf("; %s: %s", clean(b.Code), clean(b.Detail))
+		if b.Remedy != "" {
+			remedies = append(remedies, fault.SuggestedBy("the machine", clean(b.Remedy)))
+		}
+	}
+	f.Hint = strings.Join(remedies, "\n")
+	return f
 }

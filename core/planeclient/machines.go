@@ -67,6 +67,9 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 		if err := c.checkComplete(&m); err != nil {
 			return err
 		}
+		if f.Accepting != nil && m.Accepting != *f.Accepting {
+			return nil
+		}
 		return each(m, size+1<<10+128*(len(m.Labels)+len(m.Readiness.Blockers)))
 	})
 	return head, err
@@ -109,9 +112,20 @@ func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wir
 }
 
 // Ask stores a request on the plane. The machine gets it in the response to its next check. kind is
-// "logs" or "rotate".
+// one of the wire.Request constants.
 func (c *Client) Ask(ctx context.Context, id, kind string) (wire.Machine, error) {
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
+}
+
+// AskForLog asks a machine to upload the last lines of its log.
+func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
+}
+
+// Log returns the log that a machine uploaded last.
+func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
+	log, err := ask[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
+	return log, c.checkMachine(id, log.Machine, err)
 }
 
 // AskToRotate asks a machine to rotate its credential. If the plane has already stored such a

@@ -56,6 +56,7 @@ var hostileLines = map[string]string{
 	"host audience": "host audience " + evilID + " " + strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
 	"order submit":  "order submit " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x", "order wait": "order wait x",
 	"order cancel": "order cancel x", "order output": "order output x",
+	"probe": "probe " + evilID + " --timeout 2s",
 	"audit": "audit", "audit verify": "audit verify",
 	"token add": "token add t --scope read --expires 1h --out $OUT", "token ls": "token ls", "token rm": "token rm t",
 	"person add": "person add mo --out $OUT", "person ls": "person ls", "person show": "person show mo", "person lock": "person lock mo", "person unlock": "person unlock mo",

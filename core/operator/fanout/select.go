@@ -24,6 +24,7 @@ func SelectFlags() []ufcli.Flag {
 		&ufcli.StringFlag{Name: "lifecycle", Usage: "select by lifecycle `STATE`: running, stopped, unknown or never"},
 		&ufcli.StringFlag{Name: "blocker", Usage: "select by the `CODE` of a blocker"},
 		&ufcli.StringFlag{Name: "agent-version", Usage: "select by the `VERSION` of the agent"},
+		&ufcli.BoolFlag{Name: "accepting", Usage: "select the machines that accept work"},
 	}
 }
 
@@ -54,6 +55,10 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 			// An empty variable in a script must not select every machine.
 			return f, fault.Usagef("--%s is empty", one.flag).WithHint("--all selects every machine")
 		}
+	}
+	if slices.Contains(given, "accepting") {
+		accepting := c.Bool("accepting")
+		f.Accepting = &accepting
 	}
 	if _, err := wire.ParseSelector(f.Selector); err != nil {
 		return f, fault.Usagef("--selector: %s", err)
