@@ -37,8 +37,7 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 	prints(`box .* dana +[1-9]\d* +[\d.]+( +[1-9][\d.]*[MGT]iB){2} .* dana +dana@`, "ls", "-o", "wide", "--accepting")
 
 	// The shared connection is a login, which keeps the agent running without linger.
-	w.must("fleet", "mux", "start")
-	defer w.run("fleet", "mux", "stop")
+	w.startMux()
 	prints(`box  ready`, "probe", "box")
 	w.sh(h, "root", "loginctl disable-linger dana")
 	prints(`box  blocked\n(?s).*linger_disabled.*enable-linger dana`, "probe", "box")
