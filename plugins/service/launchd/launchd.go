@@ -111,7 +111,8 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	j := job{
 		Label: Label(s), ProgramArguments: s.Argv, RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
-		ThrottleInterval: 10, AbandonProcessGroup: true, ProcessType: "Background",
+		ThrottleInterval: 10, AbandonProcessGroup: true,
+		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
 	}
 	out := sdk.Rendered{Unit: j.Label, Caveats: []string{
@@ -125,8 +126,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		if !path.IsAbs(f.Home) {
 			return sdk.Rendered{}, fmt.Errorf("%w: the account has no home directory", sdk.ErrInvalid)
 		}
-		target := domains(f, s)[1] + "/" + j.Label
-		out.StartArgv, out.RestartArgv = []string{"launchctl", "kickstart", target}, []string{"launchctl", "kickstart", "-k", target}
+		out.StartArgv, out.RestartArgv = kickArgv(f, s), kickArgv(f, s, "-k")
 		j.LimitLoadToSessionType = []string{"Aqua", "Background"}
 		out.Caveats = append(out.Caveats, "In user scope, the agent stops at the account's last logout.")
 	}
@@ -205,44 +205,13 @@ func (m Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err != nil || d == "" {
 		return err
 	}
-	if err := m.bootout(ctx, h, s, d); err != nil {
+	if err := m.Stop(ctx, h, s); err != nil {
 		return err
 	}
 	if _, err := h.Stat(ctx, plistPath(f.Home, s)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return m.bootstrap(ctx, h, f, s)
-}
-
-func (Manager) bootout(ctx context.Context, h sdk.Host, s sdk.Spec, domain string) error {
-	r, err := launchctl(ctx, h, s, "bootout", domain+"/"+Label(s))
-	if err != nil {
-		return err
-	}
-	// launchctl bootout exits with 3 if the job is not loaded, and with 36 if launchd is
-	// already removing it.
-	if r.Exit != 0 && r.Exit != 3 && r.Exit != 36 {
-		return complaint("bootout", r)
-	}
-	return nil
-}
-
-func (Manager) bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
-	var last error
-	for _, d := range domains(f, s) {
-		r, err := launchctl(ctx, h, s, "enable", d+"/"+Label(s))
-		if err == nil {
-			r, err = launchctl(ctx, h, s, "bootstrap", d, plistPath(f.Home, s))
-		}
-		if err != nil {
-			return err
-		}
-		if r.Exit == 0 || r.Exit == 37 { // exit code 37: the job is already loaded
-			return nil
-		}
-		last = complaint("bootstrap "+d, r)
-	}
-	return last
+	return bootstrap(ctx, h, f, s)
 }
 
 func complaint(what string, r sdk.Result) error {
@@ -251,12 +220,12 @@ func complaint(what string, r sdk.Result) error {
 
 // Enable loads the job, which starts it, and makes launchd load it at boot or
 // login.
-func (m Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
+func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	f, d, _, err := loaded(ctx, h, s)
 	if err != nil || d != "" {
 		return err
 	}
-	return m.bootstrap(ctx, h, f, s)
+	return bootstrap(ctx, h, f, s)
 }
 
 // Start loads the job if necessary and starts it.
@@ -287,12 +256,8 @@ func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string
 
 // Stop unloads the job, because KeepAlive would restart a killed agent. The
 // property list stays, so launchd loads the job again at the next boot or login.
-func (m Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	_, d, _, err := loaded(ctx, h, s)
-	if err != nil || d == "" {
-		return err
-	}
-	return m.bootout(ctx, h, s, d)
+func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
+	return bootout(ctx, h, s)
 }
 
 // Restart kills and restarts the agent without unloading the job.

@@ -109,7 +109,7 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatal(err)
 		}
-		if got["AbandonProcessGroup"] != true || got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
+		if got["ProcessType"] != "Interactive" || got["AbandonProcessGroup"] != true || got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
 			t.Errorf("%v", got)
 		}
 		if k, ok := got["KeepAlive"].(map[string]any); !ok || k["SuccessfulExit"] != false {

@@ -1,0 +1,89 @@
+package launchd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Exit codes of launchctl. They are the error numbers of macOS.
+const (
+	exitNotLoaded  = 3  // ESRCH
+	exitIO         = 5  // EIO: bootstrap returns it for seconds after a bootout, and for lasting causes
+	exitInProgress = 36 // EINPROGRESS
+	exitAlready    = 37 // EALREADY: another operation is in progress, possibly the removal of the job
+)
+
+// settle repeats try() until it returns again=false. launchd removes a job in the background, which
+// can take as long as the job needs to stop. After that time, settle returns the last error.
+func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error)) error {
+	deadline := time.Now().Add(s.StopTimeout + 10*time.Second)
+	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+		again, err := try()
+		if !again || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		case <-time.After(wait):
+		}
+	}
+}
+
+// bootout unloads the job, and returns when no domain has it any more. A login at the screen can
+// load the job into "gui" while it is loaded in "user".
+func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
+	return settle(ctx, s, func() (bool, error) {
+		_, d, _, err := loaded(ctx, h, s)
+		if err != nil || d == "" {
+			return false, err
+		}
+		r, err := launchctl(ctx, h, s, "bootout", d+"/"+Label(s))
+		if err != nil {
+			return false, err
+		}
+		switch r.Exit {
+		case 0, exitNotLoaded, exitInProgress, exitAlready:
+			return true, fmt.Errorf("launchd does not unload %s/%s", d, Label(s))
+		}
+		return r.Exit == exitIO, complaint("bootout", r)
+	})
+}
+
+// bootstrap loads the job into the first domain that accepts it.
+func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
+	return settle(ctx, s, func() (again bool, last error) {
+		for _, d := range domains(f, s) {
+			r, err := launchctl(ctx, h, s, "enable", d+"/"+Label(s))
+			if err == nil {
+				r, err = launchctl(ctx, h, s, "bootstrap", d, plistPath(f.Home, s))
+			}
+			if err != nil || r.Exit == 0 {
+				return false, err
+			}
+			if _, at, _, err := loaded(ctx, h, s); err != nil || at != "" {
+				return false, err
+			}
+			if last = complaint("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
+				return true, last // the next domain would get a second copy
+			}
+			again = again || r.Exit == exitIO
+		}
+		return again, last
+	})
+}
+
+// kickScript starts the job in the domain that has it, or else loads it.
+const kickScript = `label=$1 plist=$2 domains=$3; shift 3
+for d in $domains; do launchctl print "$d/$label" >/dev/null 2>&1 && exec launchctl kickstart "$@" "$d/$label"; done
+for d in $domains; do launchctl bootstrap "$d" "$plist" && exit; done`
+
+// kickArgv returns the command with which the account starts the job on the machine.
+func kickArgv(f sdk.Facts, s sdk.Spec, flags ...string) []string {
+	return append([]string{"/bin/sh", "-c", kickScript, "sh", Label(s), plistPath(f.Home, s), strings.Join(domains(f, s), " ")}, flags...)
+}
