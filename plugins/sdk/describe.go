@@ -78,7 +78,7 @@ const (
 	// account's last logout and does not start at boot.
 	NeedLogin = "login"
 	// NeedBackground means that the system must not kill the account's processes at its last
-	// logout (KillUserProcesses=no in logind.conf, or lingering).
+	// logout (KillUserProcesses=no or KillExcludeUsers in logind.conf).
 	NeedBackground = "background"
 	// NeedCrontab means that the account's crontab must have an @reboot line that runs a program
 	// in the subdirectory service/ of Spec.DataDir.

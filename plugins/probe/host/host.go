@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -121,14 +122,14 @@ func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error
 }
 
 func lingerDisabled(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
-	on, err := lingers(ctx, h, f.User)
+	on, err := logind.Lingers(ctx, h, f.User)
 	if err != nil || on {
 		return nil, err
 	}
 	return []sdk.Finding{{
 		Code: LingerDisabled, Severity: sdk.SeverityBlock,
 		Detail: "the agent and its sessions stop at the account's last logout, and the agent does not start at boot",
-		Remedy: "sudo loginctl enable-linger " + f.User,
+		Remedy: logind.LingerCommand(f.User),
 	}}, nil
 }
 
@@ -167,25 +168,14 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 	}}, nil
 }
 
-func lingers(ctx context.Context, h sdk.Host, user string) (bool, error) {
-	if user == "" || strings.Contains(user, "/") {
-		return false, fmt.Errorf("invalid account name %q", user)
-	}
-	_, err := h.Stat(ctx, "/var/lib/systemd/linger/"+user)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // killSettings is the command that prints whether systemd-logind kills an account's processes at its
 // last logout, and to which accounts this applies. It asks systemd-logind itself, because the
 // settings can be in many files, and their defaults differ between distributions.
 var killSettings = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
 	"KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers"}
 
-// killedAtLogout checks whether systemd-logind kills the account's processes at its last
-// logout. If lingering is enabled for the account, systemd-logind never does that.
+// killedAtLogout checks whether systemd-logind kills the agent at a logout. It kills the processes in
+// the scope of the login session, also if the account lingers. The probe has the cgroup of the agent.
 func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Init != "systemd" {
 		return nil, nil
@@ -197,14 +187,18 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	if !kills(string(r.Stdout), f.User) {
 		return nil, nil
 	}
-	on, err := lingers(ctx, h, f.User)
-	if err != nil || on {
+	cgroup, _, err := h.ReadFile(ctx, "/proc/self/cgroup", 0)
+	if err != nil || !strings.Contains(string(cgroup), "/session-") {
 		return nil, err
+	}
+	spare := []string{f.User}
+	if !kills(string(r.Stdout), "root") { // a list replaces the default, which spares root
+		spare = append(spare, "root")
 	}
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
-		Detail: "systemd-logind kills the account's processes at its last logout (KillUserProcesses=yes)",
-		Remedy: "sudo loginctl enable-linger " + f.User,
+		Detail: "systemd-logind kills the agent when the login that started it ends (KillUserProcesses=yes)",
+		Remedy: logind.SpareCommand(spare...),
 	}}, nil
 }
 
@@ -216,7 +210,7 @@ func kills(settings, user string) bool {
 	if len(lines) < 3 || lines[0] != "b true" {
 		return false
 	}
-	only, exclude, name := lines[1], lines[2], strconv.Quote(user)
+	only, exclude, name := lines[1], lines[2], `"`+logind.Escape(user)+`"`
 	if exclude == "as 0" {
 		exclude = `"root"` // the default, see logind.conf(5)
 	}

@@ -43,7 +43,8 @@ func healthy() *machine {
 		fs:    sdk.FSStat{BytesTotal: 1 << 40, BytesFree: 1 << 39, FilesTotal: 1 << 20, FilesFree: 1 << 19},
 		files: map[string]string{
 			"/proc/meminfo": "MemTotal: 8000000 kB\nMemAvailable:    4000000 kB\n", "/var/lib/systemd/linger/dana": "",
-			"-l": "# mine\n@reboot /bin/sh '/d/service/fleet-agent.sh' start # fleet:1234\n", // the output of crontab -l
+			"/proc/self/cgroup": "0::/user.slice/user-1000.slice/session-4.scope\n",
+			"-l":                "# mine\n@reboot /bin/sh '/d/service/fleet-agent.sh' start # fleet:1234\n", // the output of crontab -l
 		},
 	}
 }
@@ -118,6 +119,10 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 		"plain, lingering": {func(m *machine) {
 			m.facts.ServiceNeeds = plain.Describe("1").Needs
 			m.files["KillExcludeUsers"] = "b true\nas 0\nas 0\n"
+		}, LoginBoundService, "block"},
+		"plain, started outside a login": {func(m *machine) {
+			m.facts.ServiceNeeds = plain.Describe("1").Needs
+			m.files["KillExcludeUsers"], m.files["/proc/self/cgroup"] = "b true\nas 0\nas 0\n", "0::/system.slice/cron.service\n"
 		}, "", ""},
 		"disk full":          {func(m *machine) { m.fs.BytesFree = 0 }, DiskFloor, "block"},
 		"disk low":           {func(m *machine) { m.fs.BytesFree = 500 << 20 }, DiskFloor, "warn"},

@@ -56,12 +56,16 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("[Service]")
 	line("Type=notify")
 	line("NotifyAccess=main")
-	line("ExecStart=%s", execStart(s.Argv))
+	if s.Scope == sdk.ScopeSystem {
+		line("ExecStart=%s", execStart(throughEnv(s.Argv)))
+		line("SyslogIdentifier=%s", quote(path.Base(s.Argv[0])))
+	} else {
+		line("ExecStart=%s", execStart(s.Argv))
+	}
 	line("Restart=always")
 	line("RestartSec=2")
 	line("KillMode=process")
 	line("Delegate=yes")
-	line("OOMPolicy=continue")
 	line("TimeoutStartSec=%d", wholeSeconds(s.StartTimeout, 90))
 	line("TimeoutStopSec=%d", wholeSeconds(s.StopTimeout, 30))
 	if s.Scope == sdk.ScopeSystem {
@@ -206,4 +210,17 @@ func execStart(argv []string) string {
 		words = append(words, argument(a))
 	}
 	return strings.Join(words, " ")
+}
+
+// throughEnv returns a command that lets env execute argv in the same process.
+//
+// SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env
+// (bin_t), which then runs as unconfined_service_t and can execute any file: see
+// unconfined_server_domtrans in Fedora's selinux-policy. A label on the agent's own programs would
+// not survive a relabeling of the disk.
+func throughEnv(argv []string) []string {
+	if strings.Contains(argv[0], "=") { // env would take the path for a variable
+		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)
+	}
+	return append([]string{"/usr/bin/env"}, argv...)
 }

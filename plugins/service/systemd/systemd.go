@@ -4,8 +4,8 @@
 // These settings of the unit keep sessions running and respect the latch:
 //
 //   - KillMode=process and Delegate=yes let sessions continue when the agent exits.
-//   - OOMPolicy=continue keeps the agent running when the kernel kills a session for
-//     lack of memory.
+//   - Delegate=yes also implies OOMPolicy=continue, which keeps the agent running when the
+//     kernel kills a session for lack of memory. systemd 239 has no OOMPolicy and acts the same.
 //   - Restart=always together with ConditionPathExists=! restarts the agent after any
 //     failure, but not after a person has stopped it.
 //
@@ -24,6 +24,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -48,9 +49,9 @@ func Describe(version string) sdk.Description {
 // Manager implements sdk.ServiceManager. Its zero value is ready to use.
 type Manager struct{}
 
-// oldest is the oldest supported version of systemd. The StartLimit settings in
-// [Unit] need version 230, and OOMPolicy needs 243.
-const oldest = 243
+// oldest is the oldest supported version of systemd, that of RHEL 8. The newest setting of the
+// unit, RuntimeDirectoryPreserve, needs version 235.
+const oldest = 239
 
 // Detect checks that process 1 is systemd, and whether the account's user manager works.
 func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
@@ -307,7 +308,10 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if s.Scope == sdk.ScopeSystem {
 		return sdk.Linger{Enabled: true}, nil
 	}
-	on, err := lingers(ctx, h, s.User)
+	if err := checkUser(s.User); err != nil {
+		return sdk.Linger{}, err
+	}
+	on, err := logind.Lingers(ctx, h, s.User)
 	if err != nil || on || !enable {
 		return sdk.Linger{Enabled: on}, err
 	}
@@ -323,25 +327,8 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if err != nil {
 		return sdk.Linger{}, err
 	}
-	if on, err = lingers(ctx, h, s.User); err != nil || on {
+	if on, err = logind.Lingers(ctx, h, s.User); err != nil || on {
 		return sdk.Linger{Enabled: on}, err
 	}
-	return sdk.Linger{Remedy: "sudo loginctl enable-linger " + s.User}, nil
-}
-
-// lingers reports whether lingering is enabled for an account. It looks for the file that
-// systemd-logind creates for such an account, which also works while systemd-logind is not
-// running.
-func lingers(ctx context.Context, h sdk.Host, user string) (bool, error) {
-	if err := checkUser(user); err != nil {
-		return false, err
-	}
-	_, err := h.Stat(ctx, "/var/lib/systemd/linger/"+user)
-	switch {
-	case err == nil:
-		return true, nil
-	case errors.Is(err, fs.ErrNotExist):
-		return false, nil
-	}
-	return false, err
+	return sdk.Linger{Remedy: logind.LingerCommand(s.User)}, nil
 }

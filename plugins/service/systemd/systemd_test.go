@@ -27,7 +27,7 @@ func within(t testing.TB, d time.Duration) context.Context {
 // systemctlFake simulates a user manager. It reads the condition and ExecStart from the
 // unit file. If the condition is true, it runs the command.
 const systemctlFake = `
-[ "$1" != --version ] || { echo "systemd 252 (252.39-1~deb12u2)"; exit 0; }
+[ "$1" != --version ] || { echo "systemd 239 (239-82.el8)"; exit 0; }
 [ "$1" = --user ] || { echo "Failed to connect to bus" >&2; exit 1; }
 shift
 verb=$1; shift
@@ -111,14 +111,14 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 		unit := string(r.Files[0].Content)
 		for _, line := range []string{
 			"Type=notify", "KillMode=process", "Delegate=yes", "Restart=always", "StartLimitIntervalSec=0",
-			"OOMPolicy=continue", "TimeoutStopSec=20", "TimeoutStartSec=30", "ConditionPathExists=!" + s.Latch,
-			"ExecStart=" + strings.Join(s.Argv, " "),
+			"TimeoutStopSec=20", "TimeoutStartSec=30", "ConditionPathExists=!" + s.Latch,
+			"ExecStart=" + map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + strings.Join(s.Argv, " "),
 		} {
 			if !strings.Contains(unit, "\n"+line+"\n") {
 				t.Errorf("%s: no line %q in\n%s", scope, line, unit)
 			}
 		}
-		for _, word := range []string{"PrivateTmp", "Environment", "WatchdogSec"} {
+		for _, word := range []string{"OOMPolicy", "PrivateTmp", "Environment", "WatchdogSec"} {
 			if strings.Contains(unit, word) {
 				t.Errorf("%s: %s in\n%s", scope, word, unit)
 			}

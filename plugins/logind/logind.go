@@ -1,0 +1,65 @@
+// Package logind knows how systemd-logind names accounts, and the commands that change its settings
+// for one account. Each command works when it is pasted into a shell, also for DOMAIN\name.
+//
+// The package must not know which plugin asks.
+package logind
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"unicode"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Escape returns an account name as systemd writes it in the names of linger files and in the output
+// of busctl (cescape in src/basic/escape.c). Account names have no control characters.
+func Escape(account string) string {
+	var b strings.Builder
+	for _, c := range []byte(account) {
+		switch {
+		case c == '\\' || c == '"' || c == '\'':
+			b.Write([]byte{'\\', c})
+		case c >= 0x7f:
+			fmt.Fprintf(&b, `\%03o`, c)
+		default:
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// Lingers reports whether lingering is enabled for an account. It looks for the account's file, which
+// also works while systemd-logind is not running.
+func Lingers(ctx context.Context, h sdk.Host, account string) (bool, error) {
+	if account == "" || strings.Contains(account, "/") {
+		return false, fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, account)
+	}
+	_, err := h.Stat(ctx, "/var/lib/systemd/linger/"+Escape(account))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// LingerCommand returns the command that enables lingering.
+func LingerCommand(account string) string { return "sudo loginctl enable-linger " + quote(account) }
+
+// SpareCommand returns the command that exempts accounts from KillUserProcesses.
+func SpareCommand(accounts ...string) string {
+	const dir = "/etc/systemd/logind.conf.d"
+	return "sudo mkdir -p " + dir + ` && printf '[Login]\nKillExcludeUsers=%s\n' ` + quote(strings.Join(accounts, " ")) +
+		" | sudo tee -a " + dir + "/fleet.conf && sudo systemctl restart systemd-logind"
+}
+
+func quote(word string) string {
+	if !strings.ContainsFunc(word, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-@", r)
+	}) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
