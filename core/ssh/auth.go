@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -178,7 +179,9 @@ func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 		a.skip("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
-	if st.Mode().Perm()&0o077 != 0 {
+	// As in ssh, the mode matters only for the account's own files. A mounted secret belongs to another
+	// account, and is readable through its group.
+	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
 		a.skip("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}

@@ -39,9 +39,8 @@ type Params struct {
 	// If IgnorePins is true, Dial connects to the host even if another key is pinned for it,
 	// because the person is about to replace that pin.
 	IgnorePins bool
-	// Expected is called with the host key before the login. If it returns an error, the key is
-	// refused, even if it is pinned. Expected can be nil.
-	Expected func(m hostkey.SeenKey) error
+	// search compares the host key with --fingerprint before the login. It can be nil.
+	search *keySearch
 	// Notef receives the messages that a person sees under -v. It can be nil.
 	Notef func(format string, args ...any)
 }
@@ -116,7 +115,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, err
 	}
 	defer peer.Close()
-	c.peer, peer.Expected, peer.Args = peer, p.Expected, p.Args
+	c.peer, peer.search, peer.Args = peer, p.search, p.Args
 	login := &sshlogin.Login{Signers: peer.Keys}
 	var keyErr error
 	conf := &ssh.ClientConfig{

@@ -86,18 +86,23 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 		if err := c.checkHops(chain); err != nil {
 			return nil, err
 		}
-		// A key that contradicts a given fingerprint is refused before any login,
-		// even if it is pinned.
-		route.Expected = func(seen hostkey.SeenKey) error {
-			_, err := hostkey.CompareFingerprints(c.Fingerprints, seen)
-			return err
-		}
 		route.Unpinned = c.Unpinned
 		route.Decide = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.Decide(ctx, seen, *c) }
-		params.Expected, params.IgnorePins = route.Expected, c.Replace
+		params.IgnorePins = c.Replace
 	}
 	params.DialTimeout = route.DialTimeout()
-	return Dial(ctx, params)
+	if c == nil || len(c.Fingerprints) == 0 {
+		return Dial(ctx, params)
+	}
+	search := &keySearch{given: c.Fingerprints, servers: map[hostkey.Place]searched{}}
+	route.search, params.search = search, search
+	jumps := &jumpReports{report: k.JumpKey}
+	if k.JumpKey != nil {
+		route.JumpKey = jumps.add
+	}
+	conn, err := search.dial(ctx, func() (*Conn, error) { return Dial(ctx, params) })
+	jumps.end(err)
+	return conn, err
 }
 
 // checkHops returns an error if a fingerprint is for a host that is not in the chain.

@@ -2,6 +2,7 @@ package ssh
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,14 +29,11 @@ type Peer struct {
 	Pinned   bool
 	Evidence []hostkey.Evidence
 
-	// Expected is called with the host key. If it returns an error, the key is refused, even if it
-	// is pinned. Expected can be nil.
-	Expected func(hostkey.SeenKey) error
-
-	store *hostkey.Store
-	pins  []hostkey.Pin
-	known []hostkey.Line
-	auth  *auth
+	search *keySearch // nil if the person gave no fingerprint
+	store  *hostkey.Store
+	pins   []hostkey.Pin
+	known  []hostkey.Line
+	auth   *auth
 }
 
 // NewPeer reads the pins and the known_hosts lines of a server. With ignorePins, it
@@ -69,6 +67,13 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 		if configured, err = choose(p.Config, "HostKeyAlgorithms", p.Config.HostKeyAlgorithms, slices.Concat(good.HostKeys, weak.HostKeys)); err != nil {
 			return nil, err
 		}
+	}
+	if tried := p.search.ruledOut(p.Place, len(p.pins) > 0); len(tried) > 0 {
+		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.known), func(a string) bool { return slices.Contains(tried, a) })
+		if len(rest) == 0 {
+			return nil, errors.New("no other type of host key is allowed")
+		}
+		return rest, nil
 	}
 	if len(p.pins) == 0 {
 		return hostkey.AlgorithmsWithoutPin(configured, p.known), nil
@@ -131,10 +136,8 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 		evidence = slices.DeleteFunc(evidence, func(e hostkey.Evidence) bool { return e.Kind == hostkey.EvidenceAuthority })
 	}
 	p.Evidence = evidence
-	if p.Expected != nil {
-		if err := p.Expected(p.SeenKey()); err != nil {
-			return err
-		}
+	if err := p.search.check(p.SeenKey(), len(p.pins) > 0); err != nil {
+		return err
 	}
 	p.Pinned, err = hostkey.Check(p.Place, p.pins, key)
 	if f := fault.Of(err); f != nil {

@@ -37,9 +37,8 @@ type Route struct {
 	// Decide decides whether to accept a jump host's key that is not pinned, and returns what
 	// confirmed the key. If Decide is nil, every such key is refused.
 	Decide func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
-	// Expected is called with every jump host's key. If it returns an error, the key is refused,
-	// even if it is pinned. Expected can be nil.
-	Expected func(seen hostkey.SeenKey) error
+	// search compares the keys of jump hosts with --fingerprint. It can be nil.
+	search *keySearch
 	// If Unpinned is true, a key that Decide confirms is accepted only for this connection, and no
 	// pin is stored.
 	Unpinned bool

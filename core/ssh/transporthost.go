@@ -70,7 +70,7 @@ func newTransportHost(r *Route) (*transportHost, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.Jump, p.Expected = true, r.Expected
+		p.Jump, p.search = true, r.search
 		if len(r.Chain.Args) > i {
 			p.Args = r.Chain.Args[i]
 		}

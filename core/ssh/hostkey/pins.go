@@ -190,6 +190,16 @@ func Algorithms(pins []Pin) []string {
 	return out
 }
 
+// AlgorithmsOfKey returns the host key algorithms with which a server can present this key or its
+// certificate.
+func AlgorithmsOfKey(key ssh.PublicKey) []string {
+	plain := algorithmsOf(Plain(key).Type())
+	if Plain(key).Type() == ssh.KeyAlgoRSA {
+		plain = append(plain, ssh.KeyAlgoRSA, ssh.CertAlgoRSAv01) // only a configuration allows these
+	}
+	return append(plain, CertificateAlgorithms(plain)...)
+}
+
 func algorithmsOf(keyType string) []string {
 	if keyType == ssh.KeyAlgoRSA {
 		return []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}

@@ -201,6 +201,8 @@ func (r Resolver) run(ctx context.Context, program string, args []string, host s
 		return "", "", fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G gave no answer within %s", host, askTimeout)
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
+	case err != nil && strings.HasPrefix(stderr.buf.String(), "No user exists for uid"):
+		return "", "", errNoAccount
 	case err != nil:
 		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", host, complaint(stderr.buf.String(), err.Error()))
 		f.Err = err

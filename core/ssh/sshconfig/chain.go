@@ -121,7 +121,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 // configuration has the ProxyJump.
 func (p *expander) jumps(value string) ([]string, error) {
 	if p == nil {
-		return nil, noSSH("cannot resolve a ProxyJump")
+		return nil, noSSH("cannot resolve a ProxyJump", ErrNoSSH)
 	}
 	value, err := p.expand(value, tokensProxy, false)
 	if err != nil {

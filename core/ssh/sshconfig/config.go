@@ -233,9 +233,9 @@ func (c *Config) Warnings() []string { return c.warnings }
 
 // withoutSSH resolves a plain destination without an ssh program. It cannot resolve
 // aliases.
-func (r Resolver) withoutSSH(d Destination, f Flags) (*Config, error) {
+func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error) {
 	if f.ConfigFile != "" || f.Jump != "" || len(f.Options) > 0 {
-		return nil, noSSH("cannot read an ssh configuration")
+		return nil, noSSH("cannot read an ssh configuration", why)
 	}
 	name, home := account()
 	if f.User != "" {
@@ -243,16 +243,18 @@ func (r Resolver) withoutSSH(d Destination, f Flags) (*Config, error) {
 	}
 	if d.User == "" {
 		if !isAddress(d.Host) {
-			return nil, noSSH("cannot resolve the alias " + d.Host)
+			return nil, noSSH("cannot resolve the alias "+d.Host, why)
 		}
-		d.User = name
+		if d.User = name; name == "" {
+			return nil, noSSH("cannot choose the user for "+d.Host, why)
+		}
 	}
 	if f.Port != 0 {
 		d.Port = f.Port
 	}
 	c := &Config{Alias: d.Host, HostName: d.Host, User: d.User, Port: 22, AddressFamily: "any", TCPKeepAlive: true,
 		IdentityFileSet: len(f.Identities) > 0, IdentityAgent: r.Getenv("SSH_AUTH_SOCK"), ServerAliveCountMax: 3,
-		GlobalKnownHostsFiles: []string{"/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"}, origin: "no ssh program was found, and no configuration was read"}
+		GlobalKnownHostsFiles: []string{"/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"}, origin: why.Error() + ", so no configuration was read"}
 	if d.Port != 0 {
 		c.Port = d.Port
 	}

@@ -69,9 +69,16 @@ type Resolver struct {
 // one.
 var ErrNoSSH = errors.New("no ssh program in PATH")
 
-func noSSH(what string) error {
-	return fault.New(fault.Failure, "no_ssh", "%s: %w", what, ErrNoSSH).
-		WithHint("install the OpenSSH client, or use user@host:port")
+// errNoAccount means that there is an ssh program, which is as useless as none.
+var errNoAccount = errors.New("ssh does not run for a user ID without a passwd line")
+
+// noSSH returns the error for a task that needs ssh. why is ErrNoSSH or errNoAccount.
+func noSSH(what string, why error) error {
+	f := fault.New(fault.Failure, "no_ssh", "%s: %w", what, why)
+	if errors.Is(why, errNoAccount) {
+		return f.WithHint("add the user ID %d to /etc/passwd, or use user@host:port without -F, -J and -o", os.Getuid())
+	}
+	return f.WithHint("install the OpenSSH client, or use user@host:port")
 }
 
 // Resolve returns how ssh would connect to the destination. Like ssh, it returns an
@@ -102,8 +109,8 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 		f.User = d.User
 	}
 	a, err := r.ask(ctx, d.Host, f, show)
-	if errors.Is(err, ErrNoSSH) {
-		return r.withoutSSH(d, f)
+	if errors.Is(err, ErrNoSSH) || errors.Is(err, errNoAccount) {
+		return r.withoutSSH(d, f, err)
 	}
 	if err != nil {
 		return nil, err

@@ -1,0 +1,131 @@
+package ssh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/hostkey"
+)
+
+// keySearch compares host keys with the fingerprints that a person gave. A server has keys of
+// several types but presents one per connection, and a fingerprint does not show its type. After a
+// mismatch, fleet therefore connects again and asks for the remaining types.
+//
+// The invariant (R2): fleet logs in to a server only after the server has signed a key exchange with
+// the key of the fingerprint. If the server has a pin, the connection of the login uses the pinned
+// key, and the pin stays. Each new connection rules out a type or finds a key, so a search ends.
+type keySearch struct {
+	given []hostkey.Fingerprint
+
+	mu        sync.Mutex
+	servers   map[hostkey.Place]searched
+	again     bool           // the last connection was refused, but another one can succeed
+	searching *hostkey.Place // the server that has presented only keys that do not match, or nil
+}
+
+type searched struct {
+	tried  []string // the algorithms of the keys that did not match
+	found  bool
+	usePin bool // the key was found, and another key of the server is pinned
+}
+
+// dial calls connect() until the search has ended.
+func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*Conn, error) {
+	var first error // the first mismatch of the server whose key is not found yet
+	var at *hostkey.Place
+	for {
+		conn, err := connect()
+		s.mu.Lock()
+		again := s.again
+		if s.searching != at {
+			at, first = s.searching, err
+		}
+		s.again = false
+		s.mu.Unlock()
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return conn, err
+		case again:
+		case at != nil && fault.Of(err).Code != "host_key_revoked":
+			return nil, first
+		default:
+			return nil, err
+		}
+	}
+}
+
+// ruledOut returns the host key algorithms that fleet must not offer to a server. If there are any,
+// fleet offers all others, also if the server has a pin.
+func (s *keySearch) ruledOut(place hostkey.Place, pinned bool) []string {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if at := s.servers[place]; !at.found || !pinned {
+		return slices.Clone(at.tried)
+	}
+	return nil
+}
+
+// check returns an error if fleet must not log in over the connection that has this key.
+func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at := s.servers[seen.Place]
+	_, err := hostkey.CompareFingerprints(s.given, seen)
+	switch algorithms := hostkey.AlgorithmsOfKey(seen.Key); {
+	case at.usePin && pinned:
+		return nil
+	case at.found || slices.Contains(at.tried, algorithms[0]):
+		return err
+	case err != nil:
+		at.tried = append(at.tried, algorithms...)
+		s.again, s.searching = true, cmp.Or(s.searching, &seen.Place)
+	case pinned && len(at.tried) > 0:
+		at.found, at.usePin = true, true
+		s.again, s.searching, err = true, nil, errors.New("the login needs a connection with the pinned host key")
+	default:
+		at.found, s.searching = true, nil
+	}
+	s.servers[seen.Place] = at
+	return err
+}
+
+// jumpReports calls Connector.JumpKey once for each jump host, although a search passes the jump
+// hosts several times.
+type jumpReports struct {
+	report func(seen hostkey.SeenKey, by string, err error)
+
+	mu       sync.Mutex
+	accepted []hostkey.Place
+	refused  *hostkey.SeenKey // the first key of the jump host that is not accepted yet
+}
+
+func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	switch {
+	case err != nil:
+		j.refused = cmp.Or(j.refused, &seen)
+	case !slices.Contains(j.accepted, seen.Place):
+		j.accepted, j.refused = append(j.accepted, seen.Place), nil
+		j.report(seen, by, nil)
+	}
+}
+
+// end reports the jump host at which the search has failed with err, if there is one.
+func (j *jumpReports) end(err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if err != nil && j.refused != nil {
+		j.report(*j.refused, "", err)
+	}
+}
