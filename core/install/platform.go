@@ -154,6 +154,11 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if r.manager, err = r.chooseManager(ctx); err != nil {
 		return false, "", err
 	}
+	if r.record == nil {
+		if err := checkServiceFiles(ctx, r.conn, r.remote, r.manager, r.dirs); err != nil {
+			return false, "", err
+		}
+	}
 	if err := r.makeDataDir(ctx); err != nil {
 		return false, "", err
 	}

@@ -57,7 +57,8 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	h.DataDir = places[scope].Data
 	t.account = facts.User
 	t.sftp(ctx, conn)
-	t.managers(ctx, h, facts.GOOS, facts.GOARCH, scope)
+	t.managers(ctx, conn, h, facts, places[scope])
+	t.selinux(ctx, conn, scope)
 	t.probes(ctx, h, probes)
 	t.artifact(ctx, h, facts)
 	t.forward(ctx, conn, places[scope])
@@ -200,11 +201,12 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	}
 }
 
-func (t *tester) managers(ctx context.Context, h *ssh.Remote, goos, goarch, scope string) {
-	best := 0
+func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, facts *ssh.Facts, dirs place.Dirs) {
+	best, scope := 0, string(h.Scope)
+	var unwritable error // of the best service manager
 	var why []string
 	begin := time.Now()
-	for _, name := range t.Managers(goos, goarch) {
+	for _, name := range t.Managers(facts.GOOS, facts.GOARCH) {
 		begin := time.Now()
 		m, err := t.Launch(ctx, name)
 		if err != nil {
@@ -221,7 +223,9 @@ func (t *tester) managers(ctx context.Context, h *ssh.Remote, goos, goarch, scop
 			t.add("service-"+name, wire.StepSkipped, begin, register.Unusable(d, scope), "")
 			why = append(why, name+": "+register.Unusable(d, scope))
 		default:
-			best = max(best, d.Score)
+			if d.Score > best {
+				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs)
+			}
 			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
 			if d.Linger && scope == place.User {
 				t.linger(ctx, m, h)
@@ -231,6 +235,8 @@ func (t *tester) managers(ctx context.Context, h *ssh.Remote, goos, goarch, scop
 	}
 	if best == 0 {
 		t.failed("service", begin, register.NoManager(scope, why, useUserScope))
+	} else if unwritable != nil {
+		t.failed("service", begin, unwritable)
 	}
 }
 

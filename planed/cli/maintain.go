@@ -61,7 +61,7 @@ func statusCommand() *command.Command {
 			}
 			if client == nil {
 				return fault.New(fault.Unreachable, "not_running", "the plane %s is not running", p.URL).
-					WithHint("start it with planed serve --data %s", dir)
+					WithHint("start it with planed serve --data %s", command.Quote(dir))
 			}
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()

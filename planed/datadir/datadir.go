@@ -28,6 +28,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
@@ -170,7 +171,7 @@ func begin(o *Options) (plan, error) {
 	}
 	if old, err := Load(o.Dir); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s is already the data directory of the plane %s", o.Dir, old.URL).
-			WithHint("start the plane with planed serve --data %s, or create a new invitation with planed recover-owner --data %s", o.Dir, o.Dir)
+			WithHint("start the plane with planed serve --data %s, or create a new invitation with planed recover-owner --data %[1]s", command.Quote(o.Dir))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return p, err
 	}
@@ -319,7 +320,7 @@ func Open(dir string) (Plane, error) {
 		if _, err := os.Stat(filepath.Join(dir, fileInit)); err == nil {
 			return p, e.WithHint("planed init was interrupted in it; run it again to finish")
 		}
-		return p, e.WithHint("create one with planed init --data %s --url https://HOST[:PORT]", dir)
+		return p, e.WithHint("create one with planed init --data %s --url https://HOST[:PORT]", command.Quote(dir))
 	}
 	return p, err
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/mux/quick"
@@ -255,7 +256,7 @@ exec "$1/current/agentd" "$2" --data "$1" --json`})
 	switch r.Exit {
 	case 0:
 	case 94:
-		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", h.Host)
+		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", command.Quote(h.Host))
 	case 95:
 		return nil, ssh.AgentStopped(conn, h.Machine)
 	default:

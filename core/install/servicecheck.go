@@ -1,0 +1,102 @@
+package install
+
+import (
+	"context"
+	"path"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/register"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// unwritableScript only reads. For each directory in its arguments, it finds the nearest path that
+// exists. If the account cannot create files there, it prints the cause and this path. systemctl
+// enable writes to default.target.wants.
+const unwritableScript = `
+for d; do
+  for d in "$d" "$d/default.target.wants"; do
+    while [ -n "$d" ] && [ ! -e "$d" ] && [ ! -L "$d" ]; do d=${d%/*}; done
+    d=${d:-/}
+    if [ ! -d "$d" ]; then why=file
+    elif [ -w "$d" ] && [ -x "$d" ]; then continue
+    elif [ -O "$d" ]; then why=own
+    else why=foreign
+    fi
+    printf '%s %s' "$why" "$d"
+    exit
+  done
+done`
+
+// checkServiceFiles returns an error if the account cannot write the files of the service in user
+// scope. It changes nothing, so it can run before the host key is confirmed (R2).
+func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
+	facts, err := h.Facts(ctx)
+	if err != nil || h.Scope != sdk.ScopeUser {
+		return err
+	}
+	rendered, err := m.Render(ctx, facts, register.Spec(dirs, place.User, facts.User))
+	if err != nil {
+		return err
+	}
+	script := ssh.Script{Body: unwritableScript}
+	for _, f := range rendered.Files {
+		if f.Owner != "root" || facts.UID == 0 {
+			script.Args = append(script.Args, path.Dir(f.Path))
+		}
+	}
+	r, err := conn.ReadOnly(ctx, script)
+	if err != nil {
+		return err
+	}
+	why, dir, _ := strings.Cut(string(r.Stdout), " ")
+	refuse := func(cause, remedy string) error {
+		return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service: %s %s", dir, cause).
+			WithHint("use --scope system, or %s", remedy)
+	}
+	switch why {
+	case "file":
+		return refuse("is not a directory", "move it away")
+	case "own":
+		return refuse("is read-only", "mount it writable if necessary, and run on the machine: "+ssh.CommandLine([]string{"chmod", "u+rwx", dir}))
+	case "foreign":
+		if !strings.HasPrefix(dir+"/", facts.Home+"/") {
+			return refuse("belongs to another account", "create the home directory for the account")
+		}
+		return refuse("belongs to another account", "run on the machine: "+ssh.CommandLine([]string{"sudo", "chown", facts.User, dir}))
+	}
+	return nil
+}
+
+// selinuxScript only reads. If SELinux enforces its policy, the script prints the context of the
+// login and that of the program through which systemd starts the agent.
+const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
+
+// selinux adds a step if SELinux enforces its policy.
+func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
+	begin := time.Now()
+	r, err := conn.ReadOnly(ctx, ssh.Script{Body: selinuxScript})
+	if err != nil {
+		t.add("selinux", wire.StepWarn, begin, "cannot check SELinux: "+err.Error(), "")
+	} else if contexts := strings.Fields(string(r.Stdout)); len(contexts) == 2 {
+		status, detail, remedy := judgeSELinux(contexts[0], contexts[1], scope)
+		t.add("selinux", status, begin, detail, remedy)
+	}
+}
+
+// judgeSELinux compares the contexts with the needs of the targeted policy. It only warns, because a
+// local policy can allow more.
+func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
+	switch {
+	case !strings.Contains(login, ":unconfined_t"):
+		return wire.StepWarn, "the account is confined as " + login + ", so the policy can forbid the agent's programs and socket",
+			"use an unconfined account, or allow what this command lists after an install: sudo ausearch -m avc -ts recent"
+	case scope == place.System && !strings.Contains(env, ":bin_t"):
+		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the type bin_t but has " + env, "sudo restorecon /usr/bin/env"
+	}
+	return wire.StepOK, "enforcing, and the account is unconfined; fleet is untried with SELinux", ""
+}

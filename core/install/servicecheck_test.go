@@ -1,0 +1,22 @@
+package install
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func TestSELinuxProblemsAreNamed(t *testing.T) {
+	const free, program, unlabeled = "unconfined_u:unconfined_r:unconfined_t:s0", "system_u:object_r:bin_t:s0", "system_u:object_r:unlabeled_t:s0"
+	for _, c := range []struct{ login, env, scope, status, words string }{
+		{free, program, "system", wire.StepOK, "untried"},
+		{free, unlabeled, "user", wire.StepOK, "untried"},
+		{free, unlabeled, "system", wire.StepWarn, "unlabeled_t"},
+		{"staff_u:staff_r:staff_t:s0", program, "system", wire.StepWarn, "confined as staff_u"},
+	} {
+		if status, detail, _ := judgeSELinux(c.login, c.env, c.scope); status != c.status || !strings.Contains(detail, c.words) {
+			t.Errorf("%v: %s, %s", c, status, detail)
+		}
+	}
+}
