@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -152,5 +153,18 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	if err := c.Wait(); err != nil || out.String() != "one\ntwo\nthree\n" {
 		t.Errorf("want the lines one, two and three, got %q: %v: %s", out.String(), err, errOut.String())
 	}
-	w.must("fleet", "exec", "box", "--", "true")
+
+	// A new command does not wait for a keepalive, whose answer alone can take 15 seconds.
+	for _, line := range []string{"exec box -- mkdir once", "file ls box:", "sessions box", "cp " + w.lab.KeyPath() + ".pub box:copy",
+		"file cat box:copy", "file rm box:copy", "drain box", "start box"} {
+		w.must("fleet", "sessions", "box")
+		proxy.Forget()
+		ctx, cancel := context.WithTimeout(t.Context(), 14*time.Second)
+		begin := time.Now()
+		if out, err := w.cmd(ctx, "fleet", strings.Fields(line)...).CombinedOutput(); err != nil {
+			t.Errorf("fleet %s: %v: %s", line, err, out)
+		}
+		cancel()
+		t.Logf("fleet %s: %v", line, time.Since(begin))
+	}
 }

@@ -23,6 +23,7 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -50,6 +51,8 @@ type Client struct {
 	dialer Dialer
 	http   *http.Client
 	tr     *http.Transport
+
+	answered atomic.Bool // the agent has answered a request of this client
 
 	mu    sync.Mutex
 	token secret.Text
@@ -122,15 +125,6 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 			return nil, err
 		}
 	}
-	repeatable := method == http.MethodGet
-	switch r := in.(type) {
-	case wire.SessionRequest:
-		repeatable = r.ID != ""
-	case wire.TreeRequest: // a repeated request is harmless, because a new attempt ends the previous one
-		repeatable = r.Op != wire.TreeLane
-	case wire.WorkspaceRequest:
-		repeatable = true // a repeated request is harmless, because the agent returns the existing workspace
-	}
 	mint, renewed, again := false, false, false
 	for {
 		tok, err := c.currentToken(ctx, mint)
@@ -140,12 +134,13 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		mint = false
 		resp, err := c.send(ctx, method, path, tok, body, upgrade, patience(in))
 		if err != nil {
-			if repeatable && !again && ctx.Err() == nil && !errors.As(err, new(*fault.Error)) {
+			if repeatable(method, in) && !again && connectionEnded(ctx, err) {
 				again = true
 				continue
 			}
 			return nil, unreached(ctx, err)
 		}
+		c.answered.Store(true)
 		if resp.StatusCode < 300 {
 			return resp, nil
 		}
@@ -156,6 +151,24 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		}
 		return resp, refused.asFault()
 	}
+}
+
+// repeatable reports whether it is harmless if the agent gets a request twice.
+func repeatable(method string, in any) bool {
+	switch r := in.(type) {
+	case wire.SessionRequest:
+		return r.ID != ""
+	case wire.TreeRequest: // a new attempt ends the previous one
+		return r.Op != wire.TreeLane
+	case wire.WorkspaceRequest: // the agent returns the existing workspace
+		return true
+	}
+	return method == http.MethodGet
+}
+
+// connectionEnded reports whether a request has failed in a way that a new connection can fix.
+func connectionEnded(ctx context.Context, err error) bool {
+	return err != nil && ctx.Err() == nil && !errors.As(err, new(*fault.Error))
 }
 
 // unreached returns the error to report for a request that got no response.
@@ -297,7 +310,9 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 }
 
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
-	if patience(in) > callTimeout { // before a request that can take long, check that the agent answers at all
+	// Check that the agent answers at all before a request that can take long, and before the first
+	// change. A change that was sent over a lost connection cannot be repeated.
+	if patience(in) > callTimeout || !repeatable(method, in) && !c.answered.Load() {
 		if _, err := c.Identity(ctx); err != nil {
 			return err
 		}

@@ -303,6 +303,9 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 			return nil, err
 		}
 		resp, err := c.sendWith(ctx, method, path, header, tok, body, trailer)
+		if method == http.MethodGet && connectionEnded(ctx, err) {
+			resp, err = c.sendWith(ctx, method, path, header, tok, body, trailer)
+		}
 		if err != nil {
 			return nil, unreached(ctx, err)
 		}

@@ -202,7 +202,7 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if !c.token.Empty() {
 		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.send(req)
 	if err != nil {
 		return nil, c.unreachable(err)
 	}

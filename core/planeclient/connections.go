@@ -3,7 +3,10 @@ package planeclient
 import (
 	"context"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 // maxConnections limits how many planes Connections remembers.
@@ -53,4 +56,52 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	}
 	k.by[key] = create()
 	return k.by[key], true
+}
+
+// standbyAfter is how long a request waits for a response on a shared connection before it is also
+// sent on a new one.
+const standbyAfter = time.Second
+
+// send sends a request. The network can have forgotten a shared connection while it was idle. If such
+// a connection does not answer a GET request in time, send repeats the request on a new connection,
+// and returns the first response.
+func (c *Client) send(req *http.Request) (*http.Response, error) {
+	if !c.kept || req.Method != http.MethodGet {
+		return c.http.Do(req)
+	}
+	type result struct {
+		resp *http.Response
+		err  error
+	}
+	var reused atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { reused.Store(i.Reused) }}
+	results := make(chan result)
+	try := func(req *http.Request) { // ends with the request's context, which every caller cancels
+		resp, err := c.http.Do(req)
+		select {
+		case results <- result{resp, err}:
+		case <-req.Context().Done():
+			if err == nil {
+				resp.Body.Close()
+			}
+		}
+	}
+	go try(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+	late := time.After(standbyAfter)
+	for running := 1; ; {
+		select {
+		case <-req.Context().Done():
+			return nil, req.Context().Err()
+		case <-late:
+			if reused.Load() {
+				c.http.CloseIdleConnections() // the network has probably forgotten these too
+				running++
+				go try(req.Clone(req.Context()))
+			}
+		case r := <-results:
+			if running--; r.err == nil || running == 0 {
+				return r.resp, r.err
+			}
+		}
+	}
 }

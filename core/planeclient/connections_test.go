@@ -87,3 +87,25 @@ func TestOldPlanesMakeRoomForNewOnes(t *testing.T) {
 		}
 	}
 }
+
+func TestSilentSharedConnectionIsReplaced(t *testing.T) {
+	var used sync.Map
+	url, authority := fakePlane(t, func(w http.ResponseWriter, r *http.Request) {
+		if _, before := used.LoadOrStore(r.RemoteAddr, true); before {
+			<-r.Context().Done() // each connection answers only once
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(wire.Version{Schema: wire.SchemaVersion, Version: "1"})
+	})
+	var kept Connections
+	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Context: kept.With(t.Context())})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if _, err := c.Version(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -46,9 +46,9 @@ type Params struct {
 }
 
 const (
-	// dialTimeout limits connecting if no ConnectTimeout is configured.
+	// dialTimeout limits connecting, and then the key exchange, if no ConnectTimeout is configured.
 	dialTimeout = 20 * time.Second
-	// handshakeTimeout limits key exchange and authentication. Some hardware keys wait for a touch.
+	// handshakeTimeout limits the authentication. Some hardware keys wait for a touch.
 	handshakeTimeout = 60 * time.Second
 
 	keepaliveEvery   = 30 * time.Second
@@ -67,6 +67,7 @@ type Conn struct {
 	peer      *Peer
 	client    *ssh.Client
 	stream    net.Conn // the byte stream that the Dialer opened
+	arrivals  *arrivals
 	pins      *hostkey.Store
 	notef     func(string, ...any)
 	confirmed atomic.Bool
@@ -160,7 +161,8 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, unreachable(p.Config, err)
 	}
 	c.stream = raw
-	identified := &sshlogin.Conn{Conn: buffered(quickAck(raw))}
+	c.arrivals = &arrivals{Conn: quickAck(raw)}
+	identified := &sshlogin.Conn{Conn: buffered(c.arrivals)}
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	if err := c.handshake(ctx, raw, conf); err != nil {
@@ -211,7 +213,10 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	}()
 	// As in ssh, ConnectTimeout covers the time until the key exchange. The login has a longer
 	// limit, because some hardware keys wait for a touch.
-	limit := handshakeTimeout
+	limit := dialTimeout
+	if c.Config.ProxyCommand != "" { // the command can wait for a person, such as for a login in a browser
+		limit = handshakeTimeout
+	}
 	if t := c.Config.ConnectTimeout; t > 0 {
 		limit = t
 	}

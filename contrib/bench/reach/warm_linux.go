@@ -124,9 +124,14 @@ func warm(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	far.SetProfile(wan.Profile{Delay: 50 * time.Millisecond})
-	return turns(41,
+	if err := turns(41,
 		b.line("ssh true over a master, round trip of 100 ms", "ssh", "-F", file, "far", "true"),
-		b.line("fleet exec true, round trip of 100 ms", "fleet", "exec", "u01", "--", "true"))
+		b.line("fleet exec true, round trip of 100 ms", "fleet", "exec", "u01", "--", "true")); err != nil {
+		return err
+	}
+	far.SetProfile(wan.Profile{})
+	return turnsApart(5, func() error { far.Forget(); return nil },
+		b.line("fleet exec true after the network forgot the connection", "fleet", "exec", "u01", "--", "true"))
 }
 
 func names(accounts []lab.Account) (out []string) {

@@ -33,9 +33,10 @@ type sharedConn struct {
 	dead    <-chan struct{}
 	trust   string // the mark that Config.Trusted returned last
 	attempt *attempt
-	output  *dialOutput // the output of the programs that made conn; no client has received what they wrote after the dial
-	failed  error       // why the connection is down, for mux.OpStatus
-	since   time.Time   // when the connection entered its current state
+	awaited <-chan struct{} // the arrival that expectAnswer waits for
+	output  *dialOutput     // the output of the programs that made conn; no client has received what they wrote after the dial
+	failed  error           // why the connection is down, for mux.OpStatus
+	since   time.Time       // when the connection entered its current state
 	used    time.Time
 	clients int
 	busy    int // background tasks that use the connection
@@ -104,6 +105,7 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 	if conn := w.live(); conn != nil {
 		if mark, ok := s.trusted(conn, w.route, w.trust); ok {
 			w.trust = mark
+			s.expectAnswer(w, conn, a)
 			w.mu.Unlock()
 			return conn, nil
 		}
@@ -124,6 +126,10 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 		if w.route == nil {
 			w.route = route
 		}
+		if conn := w.live(); conn != nil { // another client has dialed meanwhile
+			w.mu.Unlock()
+			return conn, nil
+		}
 	}
 	t := w.attempt
 	if t == nil {
@@ -136,13 +142,18 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 	present()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.stopWaiting(t)
+	return t.conn, err
+}
+
+// stopWaiting cancels a dial if nobody else waits for it. The caller holds w.mu.
+func (w *sharedConn) stopWaiting(t *attempt) {
 	if t.waiting--; t.waiting == 0 {
 		t.cancel()
 		if w.attempt == t {
 			w.attempt = nil // the dial was canceled, so the next client must not share it
 		}
 	}
-	return t.conn, err
 }
 
 func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
@@ -200,9 +211,9 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			return
 		}
 		t.output.markDialed()
+		w.discard() // closes a connection that has stayed silent (see expectAnswer)
 		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
 		w.trust = mark
-		w.agents = map[agentKey]*agent{}
 	})
 	return t
 }

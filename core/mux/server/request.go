@@ -226,6 +226,18 @@ func (a *requester) control(ctx context.Context) {
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})
 }
 
+// controlScript starts or stops the agent. It is safe to repeat.
+const controlScript = `
+[ -x "$1/current/agentd" ] || exit 94
+if [ "$2" = restart ]; then
+  "$1/current/agentd" start --unless-stopped --data "$1" --json
+  r=$?
+  [ "$r" = 2 ] || exit "$r"
+  [ -e "$1/latch" ] && exit 95 # an agentd that knows no such flag
+  set -- "$1" start
+fi
+exec "$1/current/agentd" "$2" --data "$1" --json`
+
 func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	h := a.hello
 	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
@@ -236,20 +248,13 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 		return nil, err
 	}
 	defer w.leave()
-	conn, err := a.server.up(ctx, w, a)
-	if err != nil {
-		return nil, err
-	}
-	r, err := conn.Run(ctx, ssh.Script{Args: []string{h.DataDir, h.Verb}, Body: `
-[ -x "$1/current/agentd" ] || exit 94
-if [ "$2" = restart ]; then
-  "$1/current/agentd" start --unless-stopped --data "$1" --json
-  r=$?
-  [ "$r" = 2 ] || exit "$r"
-  [ -e "$1/latch" ] && exit 95 # an agentd that knows no such flag
-  set -- "$1" start
-fi
-exec "$1/current/agentd" "$2" --data "$1" --json`})
+	var conn *ssh.Conn
+	var r *ssh.Result
+	err = a.onAgent(ctx, w, func(g *agent) (err error) {
+		conn = g.conn
+		r, err = conn.Run(ctx, ssh.Script{Args: []string{h.DataDir, h.Verb}, Body: controlScript})
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,73 @@
+package server
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/ssh"
+)
+
+// A network can forget a connection without telling either end, for example after a sleep or when a
+// NAT mapping expires. Keepalives need up to 45 seconds to notice this. A person should not wait that
+// long, so the server dials a second connection as soon as the first one is silent for a command.
+//
+// The second connection replaces the first one only if not one byte has arrived on the first one from
+// the start of the command to the end of the new login. A slow command or a slow network therefore
+// never loses its connection. If the dial fails, the first connection stays.
+
+const (
+	// pingAfter is how long a connection can be silent before the server sends a keepalive. The
+	// answer tells a slow agent from a lost connection.
+	pingAfter = 200 * time.Millisecond
+	// standbyAfter is how long the server then waits before it dials. It waits at least three round
+	// trips.
+	standbyAfter = 800 * time.Millisecond
+)
+
+// expectAnswer replaces conn in the background if it stays silent. The caller holds w.mu.
+func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
+	arrival := conn.NextArrival()
+	if w.awaited == arrival {
+		return // an earlier command waits for the same arrival
+	}
+	w.awaited = arrival
+	silentFor := func(d time.Duration) bool {
+		select {
+		case <-arrival:
+		case <-conn.Done():
+		case <-time.After(d):
+			return true
+		}
+		return false
+	}
+	s.wg.Go(func() {
+		if !silentFor(pingAfter) {
+			return
+		}
+		s.wg.Go(conn.Ping)
+		if silentFor(max(standbyAfter, 3*conn.RoundTrip())) {
+			s.dialStandby(w, conn, a, arrival)
+		}
+	})
+}
+
+// dialStandby dials next to a silent connection. It cancels the dial if something arrives on that
+// connection, or if the connection ends and no client waits for a new one.
+func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arrival <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.live() == silent && w.attempt == nil {
+		t := s.dial(w, a)
+		t.waiting++
+		w.mu.Unlock()
+		select {
+		case <-t.done:
+		case <-arrival:
+		case <-silent.Done():
+		}
+		w.mu.Lock()
+		w.stopWaiting(t)
+	}
+	if w.awaited == arrival {
+		w.awaited = nil // if the dial has failed, the next command tries again
+	}
+}

@@ -1,0 +1,46 @@
+package ssh
+
+import (
+	"net"
+	"sync"
+	"time"
+)
+
+// arrivals is a connection that tells when bytes arrive.
+type arrivals struct {
+	net.Conn
+	mu   sync.Mutex
+	next chan struct{} // closed at the next arrival; nil if nobody waits
+}
+
+func (a *arrivals) Read(b []byte) (int, error) {
+	n, err := a.Conn.Read(b)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if n > 0 && a.next != nil {
+		close(a.next)
+		a.next = nil
+	}
+	return n, err
+}
+
+// NextArrival returns a channel that is closed when the server sends anything. Until then, all calls
+// return the same channel.
+func (c *Conn) NextArrival() <-chan struct{} {
+	a := c.arrivals
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.next == nil {
+		a.next = make(chan struct{})
+	}
+	return a.next
+}
+
+// Ping is CheckAlive with the time limit of the regular keepalives.
+func (c *Conn) Ping() {
+	_, timeout := keepaliveTimes(c.Config)
+	c.CheckAlive(timeout)
+}
+
+// RoundTrip returns the round-trip time that was measured during the login.
+func (c *Conn) RoundTrip() time.Duration { return c.rtt }
