@@ -137,3 +137,44 @@ func TestLocalTerminalIsRestored(t *testing.T) { // R34
 		})
 	}
 }
+
+func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
+	m, _, _ := installed(t)
+	m.start()
+	s, err := m.client().Create(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Stdin: true,
+		Argv: []string{"sh", "-c", `stty -echo; printf 'old\033[6n;'; read line; printf 'new\033[6n;'; read line`}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all, shown output
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &all})
+	}()
+	defer func() { m.client().Signal(ctx(t), s.ID, "KILL"); <-ended }()
+	m.waitFor("the query", func() bool { return all.String() == "old\x1b[6n;" })
+
+	outer, tty, err := pty.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tty.Close()
+	defer outer.Close()
+	go io.Copy(&shown, outer) // this goroutine ends when the terminal is closed
+	exit := make(chan int, 1)
+	go func() {
+		exit <- m.fleetApp(cliTarget{m}).Main([]string{"fleet", "attach", "box", s.ID},
+			command.IO{Stdin: tty, Stdout: tty, Stderr: tty, Getenv: func(string) string { return "" }})
+	}()
+	m.waitFor("the old output without its query", func() bool { return shown.String() == "old;" })
+	io.WriteString(outer, "\r")
+	m.waitFor("the new output with its query", func() bool { return shown.String() == "old;new\x1b[6n;" })
+	io.WriteString(outer, "~.")
+	m.waitFor("whole lines after the end", func() bool {
+		return strings.HasSuffix(shown.String(), ";\r\nfleet: detached; the session goes on\r\nto return: fleet attach box "+s.ID+"\r\n")
+	})
+	if code := <-exit; code != 0 {
+		t.Errorf("exit code %d", code)
+	}
+}

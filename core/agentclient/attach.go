@@ -29,6 +29,9 @@ type Attachment struct {
 	Signals <-chan string // signal names without SIG, such as TERM
 	Sizes   <-chan Size   // changes of the terminal's size
 	Size    Size          // the terminal's size when the client attaches
+	// Terminal means that the output goes to a terminal. Attach then removes terminal queries from
+	// the output that exists already.
+	Terminal bool
 
 	// From is the output offset at which Run starts to write. It is needed if Run is called
 	// again for a session that exists already.
@@ -204,7 +207,11 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 	if err != nil {
 		return nil, from, err
 	}
-	return c.follow(ctx, s, id, newFollower(a, from))
+	f := newFollower(a, from)
+	if a.Terminal {
+		f.replay = &replay{}
+	}
+	return c.follow(ctx, s, id, f)
 }
 
 // follower is one attachment. It can use several connections, one after the other.
@@ -217,6 +224,9 @@ type follower struct {
 	use   bool        // the session host has accepted the current connection
 	begun sync.Once   // starts reading the input
 	held  chan string // a signal for the command that arrived while the client was connecting
+
+	replay    *replay // filters old output; nil if there is none to filter
+	replayEnd int64   // the offset at which old output ends
 }
 
 // backoff decides how often and how long to reconnect. The deadline and the pause between two
@@ -434,6 +444,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	f.use = true
 	f.connected(true)
 	f.begun.Do(func() {
+		f.replayEnd = attached.End
 		if f.Stdin != nil {
 			go f.input.fill(f.Stdin) // nothing can interrupt a read of standard input, so this can last until the process ends
 		}
@@ -494,7 +505,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			}
 			if w != nil {
 				f.wrote = true
-				if _, err := w.Write(data); err != nil {
+				if _, err := w.Write(f.withoutQueries(data)); err != nil {
 					return nil, &finalError{unwritten(err)}
 				}
 			}

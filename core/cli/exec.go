@@ -354,7 +354,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	if err := parent.Err(); err != nil {
 		return err // the interrupt came before the command was started
 	}
-	at := agentclient.Attachment{Stdout: o.Out, Stderr: o.Err, Signals: forward,
+	at := agentclient.Attachment{Stdout: o.Out, Stderr: o.Err, Signals: forward, Terminal: command.IsTerminal(c.Stdout),
 		Notice: connections(c, t),
 		Lost: func(from, to int64) {
 			c.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
@@ -362,12 +362,12 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	if with.input {
 		at.Stdin = c.Stdin
 	}
+	restore := func() {}
 	if with.pty && command.IsTerminal(c.Stdin) {
-		restore, err := terminal(c, &at, cancel)
-		if err != nil {
+		var err error
+		if restore, err = terminal(c, &at, cancel); err != nil {
 			return err
 		}
-		defer restore()
 		at.Notice = func(text string) { // a terminal in raw mode needs \r\n
 			c.Stderr.Printf("fleet: %s: %s\r\n", t.Name(), text)
 		}
@@ -378,6 +378,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
+	restore() // before the last messages, because a terminal in raw mode does not return to the left margin
 	if unread(err) {
 		c.Notef("fleet: %s: nobody reads the output; the session goes on", t.Name())
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
@@ -389,7 +390,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):
-		c.Notef("\r\nfleet: %s\r\nto return: fleet attach %s %s\r", cause, command.Quote(t.Name()), *with.session)
+		c.Notef("\nfleet: %s\nto return: fleet attach %s %s", cause, command.Quote(t.Name()), *with.session)
 		return nil
 	case cause != nil:
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("fleet attach %s %s returns to it", command.Quote(t.Name()), *with.session)

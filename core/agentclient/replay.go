@@ -1,0 +1,140 @@
+package agentclient
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// replay removes terminal queries from old output of a session. A terminal answers a query such as
+// ESC [ 6 n by typing. The program that asked is long gone, so the answer would reach a shell as input.
+//
+// The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
+// have too many dialects to list their queries, so replay keeps only strings that it knows.
+type replay struct {
+	held      []byte   // the beginning of a sequence; empty between sequences
+	reporting []string // the reportingModes that the output has switched on
+}
+
+const (
+	enquiry    = 0x05
+	bell       = 0x07
+	cancelByte = 0x18
+	substitute = 0x1a
+	escape     = 0x1b
+
+	// maxSequence limits a sequence, in bytes. replay removes longer ones.
+	maxSequence = 4096
+)
+
+// reportingModes are private modes in which a terminal can send a report at once: focus, color scheme
+// and size. replay switches them on only at the end, if the program still wants them.
+var reportingModes = []string{"1004", "2031", "2048"}
+
+// filter returns the next piece of output without its queries.
+func (r *replay) filter(p []byte) []byte {
+	out := make([]byte, 0, len(p))
+	for _, b := range p {
+		out = r.add(out, b)
+	}
+	return out
+}
+
+// end returns the bytes that must come between the old output and the new output.
+func (r *replay) end() (out []byte) {
+	for _, mode := range r.reporting {
+		out = append(out, "\x1b[?"+mode+"h"...)
+	}
+	return append(out, r.held...)
+}
+
+// add reads one byte, and appends to out whatever is complete and harmless.
+func (r *replay) add(out []byte, b byte) []byte {
+	inString := len(r.held) >= 2 && strings.IndexByte("]P_^X", r.held[1]) >= 0
+	switch {
+	case b == enquiry:
+	case b == escape, b == cancelByte, b == substitute, b == bell && inString:
+		if inString && len(r.held) < maxSequence && knownString(string(r.held[1:])) {
+			out = append(append(out, r.held...), bell)
+		}
+		if r.held = r.held[:0]; b == escape {
+			r.held = append(r.held, b)
+		}
+	case len(r.held) == 0, b < ' ' && !inString: // a control character acts even inside a sequence
+		out = append(out, b)
+	default:
+		if len(r.held) < maxSequence {
+			r.held = append(r.held, b)
+		}
+		introducer := len(r.held) == 2 && strings.IndexByte("[]P_^X", b) >= 0
+		if inString || introducer || b < '0' || r.held[1] == '[' && b < '@' {
+			break
+		}
+		if len(r.held) < maxSequence && b <= '~' {
+			out = append(out, r.sequence(r.held)...)
+		}
+		r.held = r.held[:0]
+	}
+	return out
+}
+
+// sequence returns what the terminal gets instead of a complete sequence.
+func (r *replay) sequence(s []byte) []byte {
+	if s[1] != '[' {
+		if s[1] == 'Z' || s[1] == '\\' { // DECID, and the end of a string, which add has handled
+			return nil
+		}
+		return s
+	}
+	function := string(bytes.Map(func(c rune) rune { // the sequence without its numbers
+		if c >= '0' && c <= ';' {
+			return -1
+		}
+		return c
+	}, s[2:]))
+	switch function {
+	case "n", "?n", "c", ">c", "=c", "t", "x", "$p", "?$p", ">q", "?u", "?S", "?m", "?g", "$w", "$u", "&u", "*y", "'|", `"v`, "#R", "#|":
+		return nil
+	case "?h", "?l":
+		var others []string
+		for mode := range strings.SplitSeq(string(s[3:len(s)-1]), ";") {
+			r.reporting = slices.DeleteFunc(r.reporting, func(m string) bool { return m == mode })
+			if !slices.Contains(reportingModes, mode) {
+				others = append(others, mode)
+			} else if function == "?h" {
+				r.reporting = append(r.reporting, mode)
+			}
+		}
+		if others == nil {
+			return nil
+		}
+		return []byte("\x1b[?" + strings.Join(others, ";") + function[1:])
+	}
+	return s
+}
+
+// knownString reports whether a control string sets a title, a directory, a link or a color.
+func knownString(s string) bool {
+	switch code, rest, _ := strings.Cut(s, ";"); code {
+	case "]0", "]1", "]2", "]7", "]8", "]104", "]110", "]111", "]112":
+		return true
+	case "]4", "]10", "]11", "]12":
+		return !strings.Contains(rest, "?")
+	}
+	return false
+}
+
+// withoutQueries returns what to write for output that begins at the offset f.at. Only output that
+// existed when the client attached is changed.
+func (f *follower) withoutQueries(data []byte) []byte {
+	if f.replay == nil {
+		return data
+	}
+	old := max(0, min(int64(len(data)), f.replayEnd-f.at))
+	out := f.replay.filter(data[:old])
+	if f.at+old >= f.replayEnd {
+		out = append(append(out, f.replay.end()...), data[old:]...)
+		f.replay = nil
+	}
+	return out
+}
