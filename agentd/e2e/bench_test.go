@@ -55,7 +55,7 @@ func median(v []float64) float64 {
 }
 
 // maxIdleRSS is the memory limit of an idle agentd, in KiB.
-const maxIdleRSS = 16 << 10
+const maxIdleRSS = 14 << 10
 
 func TestIdleAgentNeedsLittleMemory(t *testing.T) {
 	m, p, _ := installed(t)
