@@ -80,6 +80,25 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 	return err
 }
 
+// copySubmitted adds the commands that another login has recorded, and returns the first error. It
+// creates hard links: they keep the age of each command, and thousands of them take little time.
+func (p *Plane) copySubmitted(from *Plane) error {
+	all, err := os.ReadDir(filepath.Join(from.dir, submittedDir))
+	if os.IsNotExist(err) {
+		return nil
+	}
+	dir, derr := p.subdir(submittedDir)
+	if derr != nil {
+		return derr
+	}
+	for _, e := range all {
+		if lerr := os.Link(filepath.Join(from.dir, submittedDir, e.Name()), filepath.Join(dir, e.Name())); !os.IsExist(lerr) {
+			err = cmp.Or(err, lerr)
+		}
+	}
+	return cmp.Or(err, p.SweepSubmitted(time.Now()))
+}
+
 // subdir returns a private directory in the directory of the plane.
 func (p *Plane) subdir(name string) (string, error) {
 	return Dirs{UID: os.Getuid()}.private(filepath.Join(p.dir, name))
