@@ -166,7 +166,7 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 			}
 			return ctx.Err()
 		case err != nil:
-			return notStarted(err)
+			return notStarted(s.explainConflict(o.Workspace, err))
 		}
 		defer leave()
 		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
@@ -174,6 +174,23 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	err := s.sessions.CreateForOrder(ctx, req, session.Order{ID: o.ID, Input: o.Input, Timeout: timeout, Alone: o.Alone, Begin: begin})
 	return notStarted(err)
+}
+
+// explainConflict replaces a conflict from workspace.Manager.Enter with its cause, because the plane
+// gets only the code. Either the workspace is being removed, or a checkout has another origin.
+func (s *orderSessions) explainConflict(name string, err error) error {
+	var refusal *wire.Refusal
+	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
+		return err
+	}
+	ws, err := s.workspaces.Get(name)
+	switch {
+	case err != nil:
+		return err
+	case ws.Removing:
+		return wire.Refuse(wire.CodeWorkspaceMissing, "%s", refusal)
+	}
+	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
 }
 
 // notStarted translates an error from a workspace or a session into an error of package order.
@@ -193,8 +210,6 @@ func notStarted(err error) error {
 		return waits(wire.CodeBusy)
 	case wire.DiskFull(err):
 		return waits(wire.CodeDiskFull)
-	case errors.As(err, &ws) && ws.Code == wire.CodeConflict: // the workspace is being removed
-		return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeWorkspaceMissing}
 	case errors.As(err, &ws): // keep only the code: the text can contain script output, which must not be logged (R39)
 		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
 	}
