@@ -16,14 +16,15 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// Artifact is an artifact on the workstation whose signature and archive were verified.
+// Artifact is an artifact whose signature and archive were verified.
 type Artifact struct {
 	Manifest  *Manifest
 	Bytes     []byte // the signed bytes of the manifest
 	Signature []byte // armored SSHSIG
 	ID        string // the content hash
 	SignedBy  string // fingerprint of the key that signed the manifest
-	Path      string // the path of the archive
+	Path      string // the path of the archive; "" if the archive is not a file of its own
+	archive   []byte // the verified archive of a bundle
 }
 
 // Find opens the platform's artifact in the first directory that has one. If there is
@@ -46,30 +47,11 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 // Open reads a manifest, and verifies its signature and the hash of the archive in the
 // same directory.
 func Open(manifest string, signers Signers) (*Artifact, error) {
-	b, err := ReadFile(manifest, maxManifest)
+	a, err := OpenManifest(manifest, signers)
 	if err != nil {
-		return nil, fmt.Errorf("cannot open artifact: %w", err)
+		return nil, err
 	}
-	refuse := func(format string, args ...any) error {
-		return fault.New(fault.Refused, "artifact_refused", "artifact refused: %s: "+format, append([]any{manifest}, args...)...)
-	}
-	sig, err := ReadFile(manifest+".sig", maxSignature)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, refuse("it is not signed")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("cannot open artifact: %w", err)
-	}
-	by, err := signers.Verify(b, sig)
-	if err != nil {
-		return nil, refuse("%w", err)
-	}
-	m, err := ParseManifest(b)
-	if err != nil {
-		return nil, refuse("%w", err)
-	}
-	a := &Artifact{Manifest: m, Bytes: b, Signature: sig, ID: ID(b), SignedBy: by,
-		Path: strings.TrimSuffix(manifest, ".json") + ".tar.gz"}
+	a.Path = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
 	f, err := os.Open(a.Path)
 	if err != nil {
 		// The error is not wrapped. Otherwise Find would see fs.ErrNotExist for a
@@ -77,15 +59,69 @@ func Open(manifest string, signers Signers) (*Artifact, error) {
 		return nil, fmt.Errorf("cannot open artifact: %v", err)
 	}
 	defer f.Close()
-	h := sha256.New()
-	n, err := io.Copy(h, io.LimitReader(f, maxArchive+1))
-	if err != nil {
-		return nil, fmt.Errorf("cannot read artifact: %w", err)
-	}
-	if n != m.Archive.Size || hex.EncodeToString(h.Sum(nil)) != m.Archive.SHA256 {
-		return nil, refuse("the archive is not the one that was signed")
+	if err := a.checkArchive(manifest, f); err != nil {
+		return nil, err
 	}
 	return a, nil
+}
+
+// OpenManifest is like Open, for an artifact that is already unpacked. The result has no archive.
+// The caller must compare the unpacked files with the manifest.
+func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
+	b, err := ReadFile(manifest, maxManifest)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open artifact: %w", err)
+	}
+	sig, err := ReadFile(manifest+".sig", maxSignature)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, refusal(manifest, "it is not signed")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot open artifact: %w", err)
+	}
+	return verified(manifest, b, sig, signers)
+}
+
+// verified checks the signature of a manifest, and then parses the manifest. Errors name the path.
+func verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
+	by, err := signers.Verify(manifest, signature)
+	if err != nil {
+		return nil, refusal(path, "%w", err)
+	}
+	m, err := ParseManifest(manifest)
+	if err != nil {
+		return nil, refusal(path, "%w", err)
+	}
+	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by}, nil
+}
+
+// checkArchive compares an archive with the manifest. Errors name the path.
+func (a *Artifact) checkArchive(path string, archive io.Reader) error {
+	h := sha256.New()
+	n, err := io.Copy(h, io.LimitReader(archive, maxArchive+1))
+	if err != nil {
+		return fmt.Errorf("cannot read artifact: %w", err)
+	}
+	if n != a.Manifest.Archive.Size || hex.EncodeToString(h.Sum(nil)) != a.Manifest.Archive.SHA256 {
+		return refusal(path, "the archive is not the one that was signed")
+	}
+	return nil
+}
+
+// ReadArchive returns the verified content of the archive.
+func (a *Artifact) ReadArchive() ([]byte, error) {
+	if a.archive != nil {
+		return a.archive, nil
+	}
+	b, err := ReadFile(a.Path, maxArchive)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
+	}
+	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file can have changed since Open
+}
+
+func refusal(path, format string, args ...any) *fault.Error {
+	return fault.New(fault.Refused, "artifact_refused", "artifact refused: %s: "+format, append([]any{path}, args...)...)
 }
 
 // ReadFile reads a file of at most limit bytes.

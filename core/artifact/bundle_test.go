@@ -1,0 +1,109 @@
+package artifact
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+)
+
+const awkwardURL = `https://plane.example/'$(exit 1) @PIN@`
+
+// sampleBundle returns a bundle whose agentd prints its arguments and exits with code 4.
+func sampleBundle(t testing.TB) (Bundle, []byte) {
+	t.Helper()
+	k, build := key(t), sample(t.TempDir())
+	build.Files[Agent] = []byte("#!/bin/sh\n[ $1 != enroll ] && exec echo --initial-signers\nprintf '<%s>' \"$@\"; exit 4\n")
+	if _, err := build.Write(k); err != nil {
+		t.Fatal(err)
+	}
+	a, err := Find([]string{build.Out}, "linux", "amd64", Signers{k.PublicKey()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := Bundle{Artifact: a, PlaneURL: awkwardURL, Pin: "sha256:00", ArtifactSigners: Signers{k.PublicKey()}}
+	content, err := b.Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b, content
+}
+
+// flipped returns a bundle in which one byte of the compressed archive is changed.
+func flipped(content []byte) []byte {
+	out := bytes.Clone(content)
+	out[bytes.Index(out, []byte("\x1f\x8b"))+40] ^= 0xff
+	return out
+}
+
+func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
+	b, content := sampleBundle(t)
+	if a, err := readBundle("f", bytes.NewReader(content), b.ArtifactSigners); err != nil || a.ID != b.Artifact.ID {
+		t.Fatal(a, err)
+	}
+	if _, err := readBundle("f", bytes.NewReader(content), Signers{key(t).PublicKey()}); !errors.Is(err, ErrUntrusted) {
+		t.Errorf("the keys in the bundle must not count, got %v", err)
+	}
+	for words, bad := range map[string][]byte{
+		"is not a bundle":             bytes.ReplaceAll(content, []byte("\n"), []byte("\r\n")),
+		"incomplete":                  content[:bytes.Index(content, []byte("\x1f\x8b"))+10],
+		"not the one that was signed": flipped(content),
+		"signature does not match":    bytes.Replace(content, []byte(`"1.0.0"`), []byte(`"9.0.0"`), 1),
+	} {
+		if _, err := readBundle("f", bytes.NewReader(bad), b.ArtifactSigners); err == nil || fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), words) {
+			t.Errorf("want a refusal with %q, got %v", words, err)
+		}
+	}
+}
+
+func TestJoinScript(t *testing.T) {
+	_, content := sampleBundle(t)
+	for name, x := range map[string]struct {
+		content        []byte
+		command, words string
+		exit           int
+	}{
+		"plane":            {content, `sh "a file"`, "<enroll><--plane><" + awkwardURL + ">", 4},
+		"flags":            {content, `sh "a file" --data "x y"`, "<--ca-pin><sha256:00><--data><x y>", 4},
+		"unusable TMPDIR":  {content, `TMPDIR=/dev/null sh "a file"`, "<enroll>", 4},
+		"no directory":     {content, `TMPDIR=/dev/null HOME=/dev/null sh "a file"`, "set TMPDIR", 1},
+		"another platform": {content, `MACHINE=aarch64 sh "a file"`, "this machine is linux/arm64", 9},
+		"pipe":             {content, `sh < "a file"`, "save it as a file", 2},
+		"cut off":          {content[:len(content)-1], `sh "a file"`, "incomplete or damaged", 9},
+		"damaged":          {flipped(content), `sh "a file"`, "incomplete or damaged", 9},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, tmp := t.TempDir(), t.TempDir()
+			uname := []byte("#!/bin/sh\n[ $1 = -s ] && echo Linux || echo ${MACHINE:-x86_64}\n")
+			if err := errors.Join(os.WriteFile(filepath.Join(dir, "a file"), x.content, 0o600), os.WriteFile(filepath.Join(dir, "uname"), uname, 0o700)); err != nil {
+				t.Fatal(err)
+			}
+			cmd := exec.CommandContext(t.Context(), "sh", "-c", x.command)
+			cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + tmp, "HOME=" + tmp}
+			if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != x.exit || !strings.Contains(string(out), x.words) {
+				t.Errorf("want exit %d and %q, got %v: %s", x.exit, x.words, err, out)
+			}
+			if left, _ := os.ReadDir(tmp); len(left) > 0 {
+				t.Errorf("the script left %v", left)
+			}
+		})
+	}
+}
+
+func FuzzReadBundle(f *testing.F) {
+	b, content := sampleBundle(f)
+	f.Add(content)
+	f.Add(flipped(content))
+	f.Add([]byte("\n" + scriptEnd))
+	f.Fuzz(func(t *testing.T, in []byte) {
+		a, err := readBundle("f", bytes.NewReader(in), b.ArtifactSigners)
+		if err == nil && (a.ID != b.Artifact.ID || ID(a.archive) != b.Artifact.Manifest.Archive.SHA256) {
+			t.Error("an artifact that nobody signed is accepted")
+		}
+	})
+}

@@ -1,0 +1,56 @@
+#!/bin/sh
+# This file installs the fleet agent on this machine, or updates an installed agent.
+# Usage: sh FILE [flags of agentd enroll]
+# `fleet artifact bundle` wrote the file. A tar archive follows the script. Do not edit the file.
+set -eu
+version=@VERSION@
+platform=@PLATFORM@
+plane=@PLANE@
+pin=@PIN@
+lines=@LINES@
+size=@SIZE@
+
+fail() {
+  printf 'fleet-join: %s\n' "$2" >&2
+  exit "$1"
+}
+damaged() { fail 9 "$0 is incomplete or damaged; copy the file again, and compare its SHA-256"; }
+payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
+
+{ [ -f "$0" ] && head -n 2 <"$0" | grep -q 'fleet agent'; } ||
+  fail 2 "the script cannot read itself from a pipe; save it as a file, and run: sh FILE"
+here=$(uname -s | tr '[:upper:]' '[:lower:]')/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+[ "$here" = "$platform" ] || fail 9 "this file is for $platform, but this machine is $here"
+for tool in tar gzip; do
+  command -v "$tool" >/dev/null || fail 9 "this machine has no $tool"
+done
+[ "$(($(payload | wc -c)))" = "$size" ] || damaged
+
+dir=
+trap '[ -z "$dir" ] || rm -rf "$dir"' EXIT
+trap 'exit 129' HUP
+trap 'exit 130' INT
+trap 'exit 143' TERM
+
+# A directory can be full, or mounted with noexec. The script then tries the next one.
+unpack() {
+  dir=$(mktemp -d "$1/fleet-join.XXXXXX") || return 1
+  payload | tar -xf - -C "$dir" || return 1
+  gzip -t "$dir/agent.tar.gz" || damaged
+  gzip -dc "$dir/agent.tar.gz" | tar -xf - -C "$dir" && "$dir/agentd" version >/dev/null 2>&1
+}
+payload | tar -tf - >/dev/null || damaged
+for base in "${TMPDIR:-/tmp}" "${HOME:-/var/tmp}"; do
+  unpack "$base" && break
+  [ -z "$dir" ] || rm -rf "$dir"
+  dir=
+done
+[ -n "$dir" ] ||
+  fail 1 "cannot unpack and run agentd $version; set TMPDIR to a directory with 64 MiB of free space in which programs can run"
+"$dir/agentd" help enroll | grep -q -e --initial-signers ||
+  fail 9 "agentd $version is too old to enroll from a bundle; write the bundle with a newer artifact"
+
+[ -z "$pin" ] || set -- --ca-pin "$pin" "$@"
+"$dir/agentd" enroll --plane "$plane" --artifact-signers "$dir/artifact-signers" --initial-signers "$dir/signers" "$@"
+exit
+# fleet.bundle/v1
