@@ -55,25 +55,30 @@ func (r *run) existing(ctx context.Context) error {
 			return false, "", err
 		}
 		r.dirs = places[r.scope]
-		r.remote = ssh.NewRemote(r.conn, r.facts)
-		r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), r.dirs.Data
-		r.remote.Notice = func(m string) { r.Notice("%s", m) }
-		if err := r.waitForLock(ctx); err != nil {
-			return false, "", err
-		}
-		if r.record, err = register.ReadRecord(ctx, r.remote, r.dirs.Data); err != nil {
-			return false, "", err
-		}
-		if r.record != nil {
-			r.remote.Manager = r.record.Manager
-		}
-		return false, r.config.String(), r.readInstallation(ctx)
+		return false, r.config.String(), r.lockAndRead(ctx, r.conn)
 	})
 	if err != nil {
 		r.close()
 		r.conn, r.unlock = nil, nil
 	}
 	return err
+}
+
+// lockAndRead takes the lock of the installation in r.dirs, and reads the state of the installation.
+func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
+	r.remote = ssh.NewRemote(host, r.facts)
+	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), r.dirs.Data
+	r.remote.Notice = func(m string) { r.Notice("%s", m) }
+	if err := r.waitForLock(ctx); err != nil {
+		return err
+	}
+	if r.record, err = register.ReadRecord(ctx, r.remote, r.dirs.Data); err != nil {
+		return err
+	}
+	if r.record != nil {
+		r.remote.Manager = r.record.Manager
+	}
+	return r.readInstallation(ctx)
 }
 
 // installCommand returns the command that installs the agent at the same SSH destination.

@@ -22,6 +22,8 @@
 //
 // The secret is sent only on the standard input of SSH (R1).
 //
+// Local runs the steps of an update or an uninstall on the machine itself.
+//
 // The package knows nothing about command lines and terminals, or about how plugins are
 // found and started. Env provides these.
 package install
@@ -123,12 +125,15 @@ type run struct {
 	o        Options
 	doc      *wire.Install
 	config   *sshconfig.Config
-	conn     *ssh.Conn
+	conn     *ssh.Conn     // nil for Local
 	link     operator.Link // the linked machine; empty in an install
 	borrowed bool          // the caller owns conn and closes it
 	unlock   func()        // releases the lock of lockInOwnShell
 	facts    *ssh.Facts
 	remote   *ssh.Remote
+
+	lockOwner  int    // for Local: the process that holds the lock
+	ownSession string // for Local: the session in which this program runs, or ""
 
 	dirs         place.Dirs
 	scope        string

@@ -15,7 +15,8 @@ import (
 
 // lockScript creates $1/install.lock for the shell that runs it. The lock contains the shell's
 // PID, the boot ID and the start time, because PIDs are reused. The lock of a zombie is free
-// too, because in many containers process 1 does not reap dead processes.
+// too, because in many containers process 1 does not reap dead processes. If $2 is set, the lock
+// belongs to the process with this ID instead of the shell.
 //
 // A shell never simply removes the lock of a dead shell, because a third shell has possibly
 // replaced that lock in the meantime. Instead, every shell that finds the lock of a dead shell
@@ -39,7 +40,7 @@ started() {
 says() { cat "$1" 2>/dev/null && echo .; }
 l=$1/install.lock
 boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null || echo boot)
-me=$(echo "$$" "$boot" $(started "$$"))
+me=$(echo "${2:-$$}" "$boot" $(started "${2:-$$}"))
 t=$l.$$
 echo "$me" > "$t" || exit 1
 trap 'rm -f "$t"' EXIT
@@ -67,9 +68,13 @@ done
 exit 91`
 
 // lock prevents two installs at the same time. The lock belongs to the idle shell of
-// this connection and ends with the connection.
+// this connection and ends with the connection. The lock of Local ends with this process.
 func (r *run) lock(ctx context.Context) error {
-	res, err := r.conn.Run(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: lockScript})
+	args := []string{r.dirs.Data}
+	if r.lockOwner != 0 {
+		args = append(args, fmt.Sprint(r.lockOwner))
+	}
+	res, err := r.remote.Script(ctx, ssh.Script{Args: args, Body: lockScript})
 	switch {
 	case err != nil:
 		return err

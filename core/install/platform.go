@@ -243,7 +243,7 @@ true`
 func (r *run) readInstallation(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
-	out, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Input: []byte(hex.EncodeToString(id[:]) + "\n"), Body: installationScript})
+	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data}, Input: []byte(hex.EncodeToString(id[:]) + "\n"), Body: installationScript})
 	if err != nil {
 		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
 	}

@@ -62,7 +62,8 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 // record and its session host is alive. A PID can be reused, so the script also checks the
 // program's name. A client learns about the end of a session shortly before the exit record is
 // written, so the script waits up to five seconds for the exit record. If the script cannot read a
-// directory, it fails. If it cannot read the lock of a session, the session counts as running.
+// directory, it fails. If it cannot read the lock of a session, the session counts as running. The
+// session with the ID $2 does not count.
 const workScript = `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
@@ -77,7 +78,7 @@ done
 for try in 1 2 3 4 5; do
   s=0
   for d in "$1"/sessions/*; do
-    if [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
+    if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
     if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
     s=$((s + 1))
   done
@@ -88,7 +89,7 @@ echo "$w $s"`
 
 // requireNoWork returns an error if an uninstall would delete somebody's work.
 func (r *run) requireNoWork(ctx context.Context, machine string) error {
-	b, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: workScript})
+	b, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, r.ownSession}, Body: workScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -120,9 +121,11 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 	if r.record == nil {
 		return true, "no service is registered", nil
 	}
-	var err error
-	if r.manager, err = r.chooseManager(ctx); err != nil {
-		return false, "", err
+	if r.manager == nil {
+		var err error
+		if r.manager, err = r.chooseManager(ctx); err != nil {
+			return false, "", err
+		}
 	}
 	s := r.agentService()
 	facts, err := s.Host.Facts(ctx)

@@ -35,14 +35,14 @@ func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error
 	if r.art, err = r.Artifact(r.facts.GOOS, r.facts.GOARCH); err != nil {
 		return doc, err
 	}
-	return doc, r.update(ctx, l)
+	return doc, r.update(ctx)
 }
 
 // update installs the artifact r.art on the machine.
-func (r *run) update(ctx context.Context, l operator.Link) error {
+func (r *run) update(ctx context.Context) error {
 	if r.found.current == r.art.ID {
 		ok, err := intact(ctx, r.remote, r.dirs.Data, r.art)
-		if err == nil && ok && r.runsVersion(ctx, r.art.ID) {
+		if err == nil && ok && !r.agentDown && r.runsVersion(ctx, r.art.ID) {
 			r.doc.Artifact = &wire.InstallArtifact{Version: r.art.Manifest.Version, SHA256: r.art.ID}
 			return r.step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 		}
@@ -67,7 +67,7 @@ func (r *run) update(ctx context.Context, l operator.Link) error {
 	}
 	err := r.step(ctx, "verify", func(ctx context.Context) (bool, string, error) {
 		if !r.doc.Artifact.Sent {
-			return true, "", nil
+			return true, "already verified, signed by " + r.art.SignedBy, nil
 		}
 		return false, "signed by " + r.art.SignedBy, r.unpack(ctx)
 	})
@@ -77,6 +77,11 @@ func (r *run) update(ctx context.Context, l operator.Link) error {
 	}
 	if r.found.current != r.art.ID {
 		r.former = r.found.current
+	}
+	if r.agentDown { // agentd cannot try the version, so the version becomes current at once
+		if err := setCurrent(ctx, r.remote, r.dirs.Data, r.art.ID); err != nil {
+			return err
+		}
 	}
 	err = r.switchVersion(ctx, func(ctx context.Context) error { return r.try(ctx, r.art.ID, false) })
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred { // a session has just started
@@ -91,7 +96,10 @@ func (r *run) update(ctx context.Context, l operator.Link) error {
 	}
 	r.setHeld(ctx, "")
 	r.prune(ctx)
-	return r.Links.UpdateLink(ctx, l.Machine, func(l *operator.Link) { l.Artifact = r.art.ID })
+	if r.Links == nil { // a machine that updates itself has no link
+		return nil
+	}
+	return r.Links.UpdateLink(ctx, r.link.Machine, func(l *operator.Link) { l.Artifact = r.art.ID })
 }
 
 // ErrNothing is the error if there is no newer version for the machine.
@@ -142,7 +150,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 		return doc, fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", art.Manifest.Version).
 			WithHint("fleet update %s installs it anyway", l.Machine)
 	}
-	return doc, r.update(ctx, l)
+	return doc, r.update(ctx)
 }
 
 // setHeld records on the machine that a version must not be installed automatically. The
@@ -167,6 +175,9 @@ func (r *run) idle(ctx context.Context) error {
 }
 
 func (r *run) requireIdle(ctx context.Context) error {
+	if r.agentDown { // the update is a repair, and sessions survive it (R34)
+		return nil
+	}
 	st, err := r.status(ctx, nil)
 	if err != nil {
 		return err

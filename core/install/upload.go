@@ -86,10 +86,13 @@ func (r *run) archivePath() string {
 }
 
 func (r *run) send(ctx context.Context) (how string, err error) {
-	_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{path.Join(r.dirs.Data, "versions")},
+	_, err = r.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Join(r.dirs.Data, "versions")},
 		Body: `umask 077; mkdir -p "$1" && rm -rf "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
+	}
+	if r.conn == nil {
+		return "copy", r.copyArchive(ctx)
 	}
 	f, err := os.Open(r.art.Path)
 	if err != nil {
@@ -141,7 +144,7 @@ func (r *run) prune(ctx context.Context) {
 	if st, err := r.status(ctx, nil); err != nil || st.Sessions > 0 {
 		return
 	}
-	_, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: `
+	_, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data}, Body: `
 cd "$1/versions" || exit 1
 c=$(readlink ../current) && [ -n "$c" ] || exit 1
 p=$(readlink ../previous)
@@ -156,7 +159,7 @@ done`})
 func (r *run) unpack(ctx context.Context) error {
 	var nonce [6]byte
 	rand.Read(nonce[:])
-	res, err := r.conn.Run(ctx, ssh.Script{
+	res, err := r.remote.Script(ctx, ssh.Script{
 		Args: append([]string{path.Join(r.dirs.Data, "versions"), r.art.ID, r.archivePath(), hex.EncodeToString(nonce[:]), r.art.Manifest.Archive.SHA256},
 			links(r.art.Manifest)...),
 		Input: []byte(r.art.Manifest.Sums()),

@@ -123,12 +123,16 @@ const (
 // Facts collects the facts about the host. It only reads, so it can be called before the host key
 // is confirmed.
 func (c *Conn) Facts(ctx context.Context, asks ...Ask) (*Facts, error) {
+	return collectFacts(ctx, c, asks)
+}
+
+func collectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) {
 	var args []string
 	for _, a := range asks {
 		args = append(args, string(a))
 	}
 	before := time.Now()
-	r, err := c.run(ctx, Script{Body: factsScript, Args: args, Timeout: 30 * time.Second})
+	r, err := host.ReadOnly(ctx, Script{Body: factsScript, Args: args, Timeout: 30 * time.Second})
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 
 // Remote is one account on one machine. It implements the sdk.Host that plugins get.
 type Remote struct {
-	conn  *Conn
+	conn  Runner
 	facts *Facts
 
 	// Set these fields before a plugin gets the Remote.
@@ -27,8 +27,8 @@ type Remote struct {
 	Notice  func(message string)     // receives the messages of Progress; can be nil
 }
 
-// NewRemote returns the machine behind a connection.
-func NewRemote(conn *Conn, facts *Facts) *Remote {
+// NewRemote returns the machine on which conn runs scripts.
+func NewRemote(conn Runner, facts *Facts) *Remote {
 	return &Remote{conn: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
 }
 

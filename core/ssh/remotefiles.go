@@ -22,7 +22,7 @@ func (h *Remote) RunOK(ctx context.Context, root bool, s Script) (out []byte, er
 			return nil, err
 		}
 	}
-	return h.conn.RunOK(ctx, s)
+	return outputOf(h.conn.Run(ctx, s))
 }
 
 // swept is the exit status of the script in WriteFile if its temporary file

@@ -70,7 +70,10 @@ func (c *Conn) Run(ctx context.Context, s Script) (*Result, error) {
 // RunOK returns the standard output of a script. A nonzero exit status is an error with
 // the last line of the script's standard error.
 func (c *Conn) RunOK(ctx context.Context, s Script) ([]byte, error) {
-	r, err := c.Run(ctx, s)
+	return outputOf(c.Run(ctx, s))
+}
+
+func outputOf(r *Result, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@
 // SDK. The exception is proxyjump, which uses core/ssh/sshlogin to log in.
 //
 // The build runs the program as fleet-plugins to list the plugins, create the links and write
-// the lock. `agentd enroll` runs it to register the agent as a service.
+// the lock. agentd runs it to register, update and uninstall the agent.
 package firstparty
 
 import (
@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/plugins/catalog/lock"
+	"fleet.example/fleet/plugins/maintain"
 	"fleet.example/fleet/plugins/probe/host"
 	"fleet.example/fleet/plugins/probehost"
 	"fleet.example/fleet/plugins/register"
@@ -57,13 +58,16 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	if name == BinaryName && len(args) > 1 && args[1] == register.Verb {
 		return register.Main(args[2:], version, stdout, stderr)
 	}
+	if name == BinaryName && len(args) > 1 && args[1] == maintain.Verb {
+		return maintain.Main(args[2:], version, stdout, stderr)
+	}
 	plugins := Plugins(version)
 	for _, p := range plugins {
 		if p.Description.FileName() == name {
 			return p.Main(args)
 		}
 	}
-	err := errors.New("usage: fleet-plugins ls | lock DIR | register … | --version")
+	err := errors.New("usage: fleet-plugins ls | lock DIR | register … | maintain … | --version")
 	switch {
 	case len(args) == 2 && args[1] == "ls":
 		err = list(stdout, plugins)

@@ -90,23 +90,16 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 }
 
 func run(ctx context.Context, o options, version string, stderr io.Writer) (wire.Registered, error) {
-	exe, err := os.Executable()
-	if err != nil {
-		return wire.Registered{}, fmt.Errorf("cannot find the plugins: %w", err)
-	}
 	facts, err := localhost.Gather()
 	if err != nil {
 		return wire.Registered{}, err
 	}
 	facts.Phase, facts.Scope, facts.DataDir = sdk.PhaseChange, sdk.Scope(o.scope), o.dirs.Data
-	runBase := filepath.Join(o.dirs.Data, "plugin")
-	if !catalog.FitsRunBase(runBase) {
-		runBase = "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
+	c, done, err := OwnPlugins(o.dirs.Data, version, stderr)
+	if err != nil {
+		return wire.Registered{}, err
 	}
-	defer os.Remove(runBase) // if another process still has files in the directory, Remove fails and the directory stays
-	c := catalog.ForMachine(exe, runBase)
-	c.Version = version
-	c.Log = hclog.New(&hclog.LoggerOptions{Name: "register", Level: hclog.Error, Output: stderr})
+	defer done()
 	h := &localhost.Host{F: facts}
 	record, err := ReadRecord(ctx, h, o.dirs.Data)
 	if err != nil {
@@ -132,7 +125,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
 		// `agentd enroll` runs this program, and has no flag --scope. Its scope depends on the account
 		// that runs it, so the hint suggests another account.
-		Otherwise: "unpack the artifact in the home directory of another account, and run agentd enroll as that account; this needs no service manager"}
+		Otherwise: "choose an account other than root, and run the bundle or run agentd enroll as that account; this needs no service manager"}
 	m, found, err := l.Best(ctx, names, o.scope)
 	if err != nil {
 		return wire.Registered{}, err
@@ -143,6 +136,24 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	}
 	h.F.ServiceManager = m.Description().Name
 	return register(ctx, &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write})
+}
+
+// OwnPlugins returns the plugins beside this program, for the installation in the directory data.
+// Call done() after the plugins have ended.
+func OwnPlugins(data, version string, stderr io.Writer) (_ *catalog.Catalog, done func(), _ error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, nil, fmt.Errorf("cannot find the plugins: %w", err)
+	}
+	runBase := filepath.Join(data, "plugin")
+	if !catalog.FitsRunBase(runBase) {
+		runBase = "/tmp/fleet-register-" + strconv.Itoa(os.Geteuid())
+	}
+	c := catalog.ForMachine(exe, runBase)
+	c.Version = version
+	c.Log = hclog.New(&hclog.LoggerOptions{Name: "register", Level: hclog.Error, Output: stderr})
+	// If another process still has files in the directory, Remove fails and the directory stays.
+	return c, func() { os.Remove(runBase) }, nil
 }
 
 // register registers the service and starts it, unless a person stopped it.

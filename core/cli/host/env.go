@@ -150,7 +150,7 @@ func (e *env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (install
 	if err != nil {
 		return nil, err
 	}
-	return agentOf{agentclient.New(dialerOf{a, t})}, nil
+	return install.AgentOf(agentclient.New(dialerOf{a, t})), nil
 }
 
 // dialerOf connects to an agent, and gets a new token if the old one is refused.
@@ -164,43 +164,6 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		return d.Mint(ctx, "")
 	}
 	return d.token, nil
-}
-
-// agentOf adapts an agent client to install.Agent.
-type agentOf struct{ c *agentclient.Client }
-
-func (a agentOf) Identity(ctx context.Context) (wire.Identity, error) {
-	id, err := a.c.Identity(ctx)
-	if err != nil {
-		return wire.Identity{}, err
-	}
-	return *id, nil
-}
-
-func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
-	st, err := a.c.Status(ctx)
-	if err != nil {
-		return wire.AgentStatus{}, err
-	}
-	return *st, nil
-}
-
-func (a agentOf) Restart(ctx context.Context, reason string) error {
-	if _, err := a.c.Stop(ctx, reason); err != nil {
-		return err
-	}
-	_, err := a.c.Restart(ctx)
-	return err
-}
-
-func (a agentOf) Update(ctx context.Context, id string, besideSessions bool) error {
-	_, err := a.c.Update(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
-	return err
-}
-
-func (a agentOf) Close() error {
-	a.c.Close()
-	return nil
 }
 
 // plane returns the selected plane, and a client with the login session.

@@ -1,0 +1,181 @@
+package install
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/register"
+)
+
+// Local updates or removes an installation on the machine on which this program runs. It uses the
+// same steps, scripts and lock as an installer that connects over SSH. There are two differences:
+//
+//   - No person is logged in to the plane, so an uninstall cannot delete the machine record.
+//   - The program can itself run in a session, for example as an order. This one session does not
+//     count as work: it neither defers an update nor prevents an uninstall.
+type Local struct {
+	Dirs    place.Dirs
+	Session string // the ID of the session in which this program runs, or ""
+	// Launch, Report and Notef are like the fields of Env.
+	Launch func(ctx context.Context, name string) (register.Manager, error)
+	Report func(wire.Step)
+	Notef  func(format string, args ...any)
+}
+
+// with locks and reads the installation, and then calls do().
+func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, error) {
+	e := &Env{Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}, Open: l.openAgent}
+	e.Notef = l.Notef
+	r := &run{Env: e, doc: &wire.Install{Schema: wire.SchemaInstall, Steps: []wire.Step{}}, dirs: l.Dirs,
+		scope: place.User, lockOwner: os.Getpid(), ownSession: l.Session}
+	defer r.close()
+	err := r.step(ctx, "lock", func(ctx context.Context) (bool, string, error) { return false, "", r.existingHere(ctx) })
+	if err == nil {
+		err = do(r)
+	}
+	if err != nil {
+		if f := *fault.Of(err); localHints[f.Code] != "" {
+			f.Hint = localHints[f.Code]
+			err = &f
+		}
+	}
+	return r.doc, err
+}
+
+// localHints replace the hints that name commands which need SSH. The keys are error codes.
+var localHints = map[string]string{
+	wire.CodeDeferred: "run this again later; an order with --alone waits until nothing else runs",
+	wire.CodeRevoked:  "to admit the machine again, run the bundle with sh",
+	"work_left":       "--accept-lost-work uninstalls anyway",
+}
+
+// existingHere is like existing, for the installation in r.dirs on this machine.
+func (r *run) existingHere(ctx context.Context) (err error) {
+	var here ssh.Local
+	if r.facts, err = here.Facts(ctx); err != nil {
+		return err
+	}
+	record, err := register.ReadRecord(ctx, ssh.NewRemote(here, r.facts), r.dirs.Data)
+	if err != nil {
+		return err
+	}
+	if record != nil {
+		r.scope = record.Scope
+	}
+	if r.scope == place.System && r.facts.UID != 0 {
+		if r.facts, err = here.Facts(ctx, ssh.AskSudo); err != nil {
+			return err
+		}
+	}
+	r.doc.Host = r.facts.HostName
+	return r.lockAndRead(ctx, here)
+}
+
+// Update updates the installation to a verified artifact, like Env.Update. If agentd does not
+// answer, it cannot try the version. As in an install, the version then becomes current at once, and
+// Update returns to the former version if the new one gets no answered check.
+func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
+	return l.with(ctx, func(r *run) error {
+		switch platform := a.Manifest.OS + "/" + a.Manifest.Arch; {
+		case platform != r.facts.String():
+			return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, r.facts)
+		case r.found.latched:
+			return fault.New(fault.Refused, "stopped", "the agent is not updated, because a person stopped it").
+				WithHint("%s", r.agentdCommand("start"))
+		case r.record == nil:
+			return fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
+				WithHint("to finish the installation, run the bundle with sh")
+		}
+		st, err := r.status(ctx, nil)
+		if st.Credential == wire.CredentialRevoked {
+			return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
+		}
+		r.art, r.agentDown, r.PlaneURL, r.admitted.Machine = a, err != nil, st.Plane, st.Machine
+		if r.agentDown {
+			r.PlaneURL = "the plane" // only hints use the URL
+		}
+		return r.update(ctx)
+	})
+}
+
+// agentdCommand returns the command line for a command of the installed agentd.
+func (r *run) agentdCommand(name string) string {
+	return ssh.CommandLine([]string{path.Join(r.dirs.Data, place.CurrentLink, artifact.Agent), name})
+}
+
+// copyArchive replaces the upload if the archive is already on this machine.
+func (r *run) copyArchive(ctx context.Context) error {
+	b, err := r.art.ReadArchive()
+	if err != nil {
+		return err
+	}
+	_, err = r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.archivePath()}, Stdin: bytes.NewReader(b),
+		Body: `umask 077; cat > "$1" || { rm -f "$1"; exit 1; }`})
+	if err != nil {
+		return fmt.Errorf("cannot copy the artifact to the data directory: %w", err)
+	}
+	return nil
+}
+
+// CheckUninstall returns the error with which Uninstall would refuse. It removes nothing.
+func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	return l.with(ctx, func(r *run) error { return r.mayUninstall(ctx, acceptLostWork) })
+}
+
+// Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
+func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	return l.with(ctx, func(r *run) error {
+		if err := r.mayUninstall(ctx, acceptLostWork); err != nil {
+			return err
+		}
+		if err := r.step(ctx, "service", r.unregister); err != nil {
+			return err
+		}
+		if r.manager != nil { // the plugin has files in the data directory
+			r.closeManager(r.manager)
+			r.manager = nil
+		}
+		return r.step(ctx, "files", r.removeOwnFiles)
+	})
+}
+
+func (r *run) mayUninstall(ctx context.Context, acceptLostWork bool) (err error) {
+	if r.scope == place.System && r.facts.UID != 0 && !r.facts.Sudo {
+		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", r.facts.User).
+			WithHint("allow the account to use sudo without a password")
+	}
+	if r.record != nil {
+		if r.manager, err = r.chooseManager(ctx); err != nil {
+			return err
+		}
+	} else if _, err := r.status(ctx, nil); err == nil {
+		return fault.New(fault.Refused, "no_service", "the agent runs without a service, so an uninstall cannot stop it").
+			WithHint("%s", r.agentdCommand("stop"))
+	}
+	if acceptLostWork {
+		return nil
+	}
+	return r.step(ctx, "work", func(ctx context.Context) (bool, string, error) { return false, "", r.requireNoWork(ctx, "") })
+}
+
+// removeOwnFiles is like removeFiles, but keeps a directory that a person chose with --data or
+// --runtime. Such a directory can contain other files.
+func (r *run) removeOwnFiles(ctx context.Context) (bool, string, error) {
+	inOwnParent := func(dir string) bool { return path.Base(path.Dir(dir)) == "fleet-agent" }
+	if !inOwnParent(r.dirs.Data) {
+		return true, r.dirs.Data + " stays, because a person chose this directory; remove it yourself", nil
+	}
+	if !inOwnParent(r.dirs.Runtime) && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
+		r.dirs.Runtime = r.dirs.Data
+	}
+	return r.removeFiles(ctx)
+}

@@ -1,0 +1,88 @@
+package install
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"path"
+	"time"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+)
+
+// openAgent is the OpenAgent for agentd on this machine.
+func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent, error) {
+	c := agentclient.New(runtimeDir(d.Runtime))
+	if err := c.Ready(ctx); err != nil {
+		return nil, err
+	}
+	if l.Session != "" {
+		// The variable can name a session that has ended, or a session of another installation.
+		if s, err := c.Session(ctx, l.Session); err == nil && s.State == wire.SessionRunning {
+			return fromSession{AgentOf(c)}, nil
+		}
+	}
+	return AgentOf(c), nil
+}
+
+// fromSession is agentd for a program that runs in one of agentd's sessions. It hides this session.
+type fromSession struct{ Agent }
+
+func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
+	st, err := a.Agent.Status(ctx)
+	st.Sessions = max(0, st.Sessions-1)
+	return st, err
+}
+
+// Update looks for other work itself, because agentd would count this program's session. A session
+// that starts after this look survives the update (R34).
+func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
+	st, err := a.Status(ctx)
+	if err != nil {
+		return err
+	}
+	return a.Agent.Update(ctx, id, besideSessions || st.Sessions+st.Workspaces == 0)
+}
+
+// runtimeDir is the directory of agentd's sockets on this machine. It implements agentclient.Dialer.
+type runtimeDir string
+
+func (d runtimeDir) Dial(ctx context.Context) (net.Conn, error) {
+	return d.dial(ctx, place.AgentSocket)
+}
+
+func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
+	c, err := socket.DialPrivate(ctx, path.Join(string(d), name))
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
+	mint := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return d.dial(ctx, place.MintSocket) }}}
+	req, err := http.NewRequestWithContext(ctx, "POST", "http://agent"+wire.PathTokens, nil)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	resp, err := mint.Do(req)
+	if err != nil {
+		return secret.Text{}, fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
+	}
+	defer resp.Body.Close()
+	var minted wire.TokenMinted
+	if json.NewDecoder(io.LimitReader(resp.Body, 4<<10)).Decode(&minted) != nil || minted.Token == "" {
+		return secret.Text{}, fmt.Errorf("agentd created no token (status %d)", resp.StatusCode)
+	}
+	return secret.Of(minted.Token), nil
+}
