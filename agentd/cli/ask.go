@@ -168,6 +168,12 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 	if s.PID != 0 {
 		w.Printf("sessions    %d\n", s.Sessions)
 	}
+	printReadiness(w, s)
+	w.Printf("version     %s\ndata        %s\n", s.Version, s.DataDir)
+	return nil
+}
+
+func printReadiness(w *command.Text, s wire.AgentStatus) {
 	switch {
 	case s.PID != 0 && !s.Probed:
 		w.Println("readiness   not probed yet")
@@ -180,8 +186,6 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 			w.Printf("            remedy: %s\n", b.Remedy)
 		}
 	}
-	w.Printf("version     %s\ndata        %s\n", s.Version, s.DataDir)
-	return nil
 }
 
 // statusFromDisk returns the status of an agent that is not running.

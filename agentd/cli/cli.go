@@ -1,7 +1,7 @@
 // Package cli implements the commands of agentd: the daemon itself, and the short
 // commands with which a person, or fleet over SSH, installs a credential, shows the
-// status, and stops and starts the agent. They talk to a running agent on its
-// socket mint.sock, and read the disk if none is running.
+// status, and stops, starts, updates and removes the agent. They talk to a running agent
+// on its socket mint.sock, and read the disk if none is running.
 package cli
 
 import (
@@ -30,7 +30,8 @@ func Main(args []string, std command.IO, version string) int {
 		},
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), tokenCommand(), bridgeCommand(),
-			stopCommand(version), startCommand(version), statusCommand(version), versionCommand(version), overseeCommand(),
+			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(),
+			updateCommand(), uninstallCommand(), versionCommand(version), overseeCommand(), finishUninstallCommand(),
 		},
 	}
 	return app.Main(args, std)

@@ -21,6 +21,7 @@ import (
 	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
@@ -29,6 +30,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -38,18 +40,22 @@ import (
 
 func enrollCommand(version string) *command.Command {
 	return &command.Command{Name: "enroll", Summary: "install the agent after a person approved this machine with a short code",
-		Help: `Use this on a machine that fleet cannot reach over SSH. Run it from the unpacked
-artifact. It verifies the artifact, shows a code and a URL, and waits for up to ten
+		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
+bundle runs this command. You can also run it from an unpacked artifact.
+
+The command verifies the artifact, shows a code and a URL, and waits for up to ten
 minutes. A logged-in person approves the code at the URL or with fleet approve. The
 agent then gets its credential, is registered as a service and checks in.
 
 The scope is system for root, and user for any other account. After an interruption,
-run the command again to finish. An admitted machine needs no second approval.`,
+run the command again to finish. An admitted machine needs no second approval. If an
+older agent is installed, the command updates it, as agentd update does.`,
 		Flags: append(command.JSONFlags(true),
 			&ufcli.StringFlag{Name: "plane", Usage: "the plane's `URL`"},
 			&ufcli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init"},
 			&ufcli.StringFlag{Name: "artifact-signers", Usage: "`FILE` with the public keys that verify artifacts"},
 			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures this machine accepts: for orders, and for a new URL or root of the plane"},
+			&ufcli.StringFlag{Name: "initial-signers", Usage: "`FILE` to use instead of --signers if the machine is not admitted yet"},
 			&ufcli.StringFlag{Name: "gate-token-file", Usage: "private `FILE` with the gate token, if the plane requires one"},
 			&ufcli.StringFlag{Name: "service-manager", Usage: "`NAME` of the service manager plugin", Value: "auto"},
 			&ufcli.BoolFlag{Name: "replace", Usage: "enroll a machine that is admitted at another plane"},
@@ -74,6 +80,7 @@ type enrollDoc struct {
 	Owner     string     `json:"owner,omitempty"`
 	Manager   string     `json:"service_manager,omitempty"`
 	Checked   bool       `json:"checked"`
+	UpdatedTo string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
 }
 
 // enrolling is one run of the command.
@@ -106,7 +113,11 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	if err != nil {
 		return err
 	}
-	signers, err := e.readSigners()
+	machine, err := admitted(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, c.Bool("replace"))
+	if err != nil {
+		return err
+	}
+	signers, err := e.readSigners(machine != "")
 	if err != nil {
 		return err
 	}
@@ -121,20 +132,48 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 		return err
 	}
 	defer unlock()
-	// Do everything that can fail on this machine before a person is asked for approval.
-	if err := bundle.Place(e.dirs.Data, e.signers); err != nil {
-		return err
+	// Update first. If the update fails, the machine keeps its version and its keys.
+	if machine != "" {
+		if err := e.updateOlder(ctx, bundle); err != nil {
+			return err
+		}
 	}
-	if err := e.writeSigners(signers); err != nil {
+	// Do everything that can fail on this machine before a person is asked for approval.
+	if err := e.place(bundle, machine != ""); err != nil {
 		return err
 	}
 	if err := e.checkService(ctx, bundle.ID); err != nil {
 		return err
 	}
-	if err := e.ensureAdmitted(ctx, roots); err != nil {
+	if err := e.ensureAdmitted(ctx, roots, signers); err != nil {
 		return err
 	}
-	return e.startService(ctx)
+	if err := e.startService(ctx); err != nil {
+		return err
+	}
+	if err := e.settleVersion(ctx, bundle); err != nil {
+		return err
+	}
+	return e.printResult()
+}
+
+// printResult prints the result, and what the person needs to work with the machine.
+func (e *enrolling) printResult() error {
+	e.doc.Status, e.doc.Checked = "enrolled", true
+	if e.WantsJSON() {
+		return e.Print(e.doc)
+	}
+	words := "enrolled"
+	if e.doc.UpdatedTo != "" {
+		words = "updated to " + e.doc.UpdatedTo
+	}
+	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
+	e.Notef("the agent is %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
+	if recipient, err := agent.OrderRecipient(e.dirs.Data); err == nil {
+		address := order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}
+		e.Notef("before the first order, run on your own computer: fleet host audience %s %s", e.doc.Machine, address)
+	}
+	return nil
 }
 
 // locate finds the directories of the installation.
@@ -156,6 +195,9 @@ func (e *enrolling) locate() error {
 			return err
 		}
 	}
+	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
+		e.dirs.Runtime = rec.RuntimeDir // the installed agent and its sessions have their sockets there
+	}
 	if r := e.String("runtime"); r != "" {
 		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
 			return err
@@ -164,12 +206,15 @@ func (e *enrolling) locate() error {
 	return makeData(e.dirs.Data)
 }
 
+// artifactSigners returns the file with the keys that verify artifacts. The default is the file of
+// an earlier install.
+func (e *enrolling) artifactSigners() string {
+	return cmp.Or(e.String("artifact-signers"), filepath.Join(e.dirs.Data, enroll.SignersFile))
+}
+
 // bundle verifies the artifact that this program is part of.
 func (e *enrolling) bundle() (*enroll.Bundle, error) {
-	file := e.String("artifact-signers")
-	if file == "" {
-		file = filepath.Join(e.dirs.Data, "artifact-signers") // from an earlier install
-	}
+	file := e.artifactSigners()
 	b, err := artifact.ReadFile(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.IsSet("artifact-signers") {
 		return nil, fault.Usagef("--artifact-signers FILE is required").WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")
@@ -183,20 +228,21 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	if len(e.signers) == 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s contains no public key", file) // R24
 	}
-	self, err := os.Executable()
-	if err == nil {
-		self, err = filepath.EvalSymlinks(self)
-	}
+	dir, err := programDir()
 	if err != nil {
-		return nil, fmt.Errorf("cannot find the artifact of this program: %w", err)
+		return nil, err
 	}
-	return enroll.OpenBundle(filepath.Dir(self), e.signers)
+	return enroll.OpenBundle(dir, e.signers)
 }
 
 // readSigners returns the public keys in --signers in the form that the machine
-// stores, or nil if the flag is not set.
-func (e *enrolling) readSigners() ([]byte, error) {
+// stores, or nil if the flag is not set. An admitted machine ignores --initial-signers, so that
+// a bundle neither removes a key that was added later nor restores a key that was removed.
+func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	file := e.String("signers")
+	if file == "" && !admitted {
+		file = e.String("initial-signers")
+	}
 	if file == "" {
 		return nil, nil
 	}
@@ -260,8 +306,8 @@ func lockError(err error, data string) error {
 }
 
 // ensureAdmitted keeps the credential that is installed, or gets a new one with a
-// person's approval.
-func (e *enrolling) ensureAdmitted(ctx context.Context, roots string) error {
+// person's approval. It also writes the signers. Without an approval, the former signers stay.
+func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []byte) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	machine, err := admitted(creds, e.planeURL, e.Bool("replace"))
 	if err != nil {
@@ -270,7 +316,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string) error {
 	if machine != "" {
 		e.doc.Machine = machine
 		e.Notef("this machine is already admitted as %s", machine)
-		return nil
+		return e.writeSigners(signers)
 	}
 	installation, err := enroll.Installation(e.dirs.Data)
 	if err != nil {
@@ -293,6 +339,9 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string) error {
 	got, err := enroll.Await(ctx, client, enroll.Request{Installation: installation, Show: e.show, Notice: e.Notef,
 		Report: wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}})
 	if err != nil {
+		return err
+	}
+	if err := e.writeSigners(signers); err != nil {
 		return err
 	}
 	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.Bool("replace")); err != nil {
@@ -401,15 +450,7 @@ func (e *enrolling) startService(ctx context.Context) error {
 		return fault.New(fault.Refused, "stopped", "the agent is installed, but not started, because a person stopped it").
 			WithHint("%s start", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
 	}
-	if err := e.firstCheck(ctx); err != nil {
-		return err
-	}
-	e.doc.Status, e.doc.Checked = "enrolled", true
-	if e.WantsJSON() {
-		return e.Print(e.doc)
-	}
-	e.Stdout.Printf("%s  enrolled, running and checked in (%s)\n", e.doc.Machine, reg.Manager)
-	return nil
+	return e.firstCheck(ctx)
 }
 
 // firstCheckWait is how long an enrollment waits for the first accepted check.

@@ -16,18 +16,33 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/core/wire"
 )
 
-// local is a client for the running agent's socket mint.sock.
+// local is a client for a socket of the running agent.
 type local struct {
 	socket string
+	token  secret.Text // only for agent.sock
 	http   *http.Client
 }
 
-func newLocal(run string) *local {
-	path := filepath.Join(run, place.MintSocket)
+// newLocal returns a client for mint.sock, which needs no token.
+func newLocal(run string) *local { return localAt(filepath.Join(run, place.MintSocket)) }
+
+// control sends a POST request that only agent.sock accepts.
+func control(ctx context.Context, run, path string) error {
+	var minted wire.TokenMinted
+	if err := newLocal(run).call(ctx, "POST", wire.PathTokens, wire.TokenMint{LifetimeS: 60}, &minted); err != nil {
+		return err
+	}
+	l := localAt(filepath.Join(run, place.AgentSocket))
+	l.token = secret.Of(minted.Token)
+	return l.call(ctx, "POST", path, nil, nil)
+}
+
+func localAt(path string) *local {
 	return &local{socket: path, http: &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -60,6 +75,9 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, body)
 	if err != nil {
 		return err
+	}
+	if !l.token.Empty() {
+		req.Header.Set("Authorization", "Bearer "+l.token.Reveal())
 	}
 	resp, err := l.http.Do(req)
 	if err != nil {

@@ -37,7 +37,7 @@ func stopCommand(version string) *command.Command {
 // to the plane and exits.
 func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
-		return fault.New(fault.NotFound, "not_installed", "no agent is installed in %s", d.Data)
+		return errNotInstalled(d)
 	}
 	if err := latch.Set(d.Data); err != nil {
 		return err
@@ -93,7 +93,7 @@ func startCommand(version string) *command.Command {
 // if it is not running.
 func start(ctx context.Context, c *command.Call, d place.Dirs, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
-		return fault.New(fault.NotFound, "not_installed", "no agent is installed in %s", d.Data)
+		return errNotInstalled(d)
 	}
 	var err error
 	mint := newLocal(d.Runtime)

@@ -67,21 +67,53 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	return b, nil
 }
 
-// Place copies the artifact to a version directory and makes `current` name it. It
-// hashes the files while it writes them, so that the copy is exactly what was
-// signed.
-func (b *Bundle) Place(data string, signers artifact.Signers) error {
+// SignersFile is the file in the data directory with the keys whose artifacts the machine trusts.
+const SignersFile = "artifact-signers"
+
+// Version returns the version of the artifact.
+func (b *Bundle) Version() string { return b.manifest.Version }
+
+// CurrentVersion returns the version that `current` names, or "" if it is not known.
+func CurrentVersion(data string) string {
+	b, _ := artifact.ReadFile(filepath.Join(data, place.CurrentLink, artifact.ManifestFile), maxManifest)
+	m, err := artifact.ParseManifest(b)
+	if err != nil {
+		return ""
+	}
+	return m.Version
+}
+
+// CurrentIntact reports whether the version that `current` names is unchanged, and was signed with a
+// key that the machine trusts.
+func CurrentIntact(data string) bool {
+	signers, err := artifact.LoadSigners(filepath.Join(data, SignersFile))
+	if err != nil {
+		return false
+	}
+	b, err := OpenBundle(filepath.Join(data, place.CurrentLink), signers)
+	return err == nil && b.intact(b.Dir) == nil
+}
+
+// Store copies the artifact to a version directory. It hashes the files while it writes them, so
+// that the copy is exactly what was signed.
+func (b *Bundle) Store(data string) error {
 	versions := filepath.Join(data, place.VersionsDir)
 	if err := os.MkdirAll(versions, 0o700); err != nil {
 		return fmt.Errorf("cannot create the versions directory: %w", err)
 	}
-	final := filepath.Join(versions, b.ID)
-	if b.intact(final) != nil {
-		if err := b.copy(versions, final); err != nil {
-			return err
-		}
+	if final := filepath.Join(versions, b.ID); b.intact(final) != nil {
+		return b.copy(versions, final)
 	}
-	if err := durable.WriteFile(filepath.Join(data, "artifact-signers"), signers.Format(), 0o600); err != nil {
+	return nil
+}
+
+// Place stores the artifact and the keys that verify artifacts. It makes `current` name the artifact,
+// unless another version that these keys verify is installed.
+func (b *Bundle) Place(data string, signers artifact.Signers) error {
+	if err := b.Store(data); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(data, SignersFile), signers.Format(), 0o600); err != nil {
 		return err
 	}
 	return b.setCurrent(data, signers)
@@ -186,7 +218,7 @@ func (b *Bundle) copyFile(dir string, f artifact.File) error {
 
 // setCurrent makes the link `current` name the version in this bundle, with one rename. If `current`
 // already names another version whose signature and files are correct, setCurrent changes nothing,
-// because enrolling is not an update (R4).
+// because an update must try the new version first (R4).
 func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 	current, own := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, b.ID)
 	if to, err := os.Readlink(current); err == nil {

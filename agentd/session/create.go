@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
@@ -92,7 +93,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		Socket: filepath.Join(m.Run, id+".sock"), Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
 	cfg.Input, cfg.TimeoutS = o.Input, o.Timeout.Seconds()
 	cfg.ID, cfg.Dir, cfg.Socket, cfg.Token = id, dir, rec.Socket, rec.Token
-	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
+	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
 	b, err := json.Marshal(rec)
 	if err != nil {
 		return "", err

@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"context"
+	"path/filepath"
+
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+func probeCommand() *command.Command {
+	return &command.Command{Name: "probe", Summary: "run the readiness probes now, and show the blockers",
+		Help:  "The plane gets the result with the next check. The exit code is 0 even if the machine is blocked.",
+		Flags: command.JSONFlags(false), Run: inInstallation(probe)}
+}
+
+func probe(ctx context.Context, c *command.Call, d place.Dirs) error {
+	var s wire.AgentStatus
+	err := newLocal(d.Runtime).call(ctx, "POST", wire.PathProbe, nil, &s)
+	return c.Show(s, err, func() error { printReadiness(c.Stdout, s); return nil })
+}
+
+func logsCommand() *command.Command {
+	return &command.Command{Name: "logs", Summary: "show the log of the agent",
+		Help: "The command reads the log files, so it also works while the agent does not run.",
+		Flags: []ufcli.Flag{
+			&ufcli.BoolFlag{Name: "f", Aliases: []string{"follow"}, Usage: "keep printing new lines"},
+			&ufcli.IntFlag{Name: "n", Aliases: []string{"lines"}, Value: 100, Usage: "start with the last `N` lines"}},
+		Run: inInstallation(func(ctx context.Context, c *command.Call, d place.Dirs) error {
+			if c.Int("n") < 0 {
+				return fault.Usagef("-n must be at least 0, not %d", c.Int("n"))
+			}
+			return logfile.Print(ctx, filepath.Join(d.Data, place.LogFile), c.Int("n"), c.Bool("f"), c.Stdout.Lines())
+		})}
+}

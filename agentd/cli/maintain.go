@@ -1,0 +1,118 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// sessionEnv is the environment variable with the ID of the session in which a command runs.
+const sessionEnv = "FLEET_SESSION"
+
+// programDir returns the directory that contains this program, without symbolic links.
+func programDir() (string, error) {
+	self, err := os.Executable()
+	if err == nil {
+		self, err = filepath.EvalSymlinks(self)
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot find the artifact of this program: %w", err)
+	}
+	return filepath.Dir(self), nil
+}
+
+// inInstallation is like inDirs, for a command that needs an existing installation of this account.
+// An account can have several installations, so the default is the one that contains this program.
+func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs) error) func(context.Context, *command.Call) error {
+	return func(ctx context.Context, c *command.Call) error {
+		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		data := c.String("data")
+		if dir, err := programDir(); data == "" && err == nil && filepath.Base(filepath.Dir(dir)) == place.VersionsDir {
+			data = filepath.Dir(filepath.Dir(dir))
+		}
+		d, err := installation.Find(account.Current(ctx), c.Getenv, data, c.String("runtime"))
+		if err != nil {
+			return err
+		}
+		if d.Runtime, err = filepath.Abs(d.Runtime); err != nil {
+			return err
+		}
+		// The service files name the directory as the service record spells it.
+		if rec, err := installation.ReadService(d.Data); err == nil && sameFile(rec.DataDir, d.Data) {
+			d.Data = rec.DataDir
+		}
+		if err := installation.CheckPrivate(d.Data); errors.Is(err, fs.ErrNotExist) {
+			return errNotInstalled(d)
+		} else if err != nil {
+			return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
+		}
+		return run(ctx, c, d)
+	}
+}
+
+func errNotInstalled(d place.Dirs) error {
+	return fault.New(fault.NotFound, "not_installed", "no agent is installed in %s", d.Data)
+}
+
+func sameFile(a, b string) bool {
+	x, errX := os.Stat(a)
+	y, errY := os.Stat(b)
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
+// maintain lets the fleet-plugins beside this program update or remove the installation. Package
+// plugins/maintain defines the arguments and the output.
+func maintain(ctx context.Context, c *command.Call, d place.Dirs, args ...string) (*wire.Install, error) {
+	dir, err := programDir()
+	if err != nil {
+		return nil, err
+	}
+	return maintainFrom(ctx, c, d, dir, args...)
+}
+
+// maintainFrom is like maintain, but runs the fleet-plugins in dir.
+func maintainFrom(ctx context.Context, c *command.Call, d place.Dirs, dir string, args ...string) (*wire.Install, error) {
+	if _, err := os.Lstat(filepath.Join(d.Data, place.VersionsDir)); errors.Is(err, fs.ErrNotExist) {
+		return nil, errNotInstalled(d)
+	}
+	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins),
+		append([]string{"maintain", "--data", d.Data, "--runtime", d.Runtime, "--session", c.Getenv(sessionEnv)}, args...)...)
+	if !c.WantsJSON() {
+		cmd.Stderr = c.Stderr.Raw() // fleet-plugins escapes its output
+	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 10 * time.Second
+	out, err := cmd.Output()
+	var outcome struct {
+		Doc             *wire.Install
+		Exit            int
+		Code, Msg, Hint string
+	}
+	switch unreadable := json.Unmarshal(out, &outcome); {
+	case unreadable == nil && outcome.Exit == 0:
+		return outcome.Doc, nil
+	case ctx.Err() != nil:
+		return outcome.Doc, ctx.Err()
+	case unreadable != nil:
+		return nil, fmt.Errorf("cannot run %s: %w", cmd.Path, cmp.Or(err, unreadable))
+	}
+	return outcome.Doc, fault.New(outcome.Exit, outcome.Code, "%s", outcome.Msg).WithHint("%s", outcome.Hint)
+}

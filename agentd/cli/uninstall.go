@@ -1,0 +1,151 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
+)
+
+// Only a running agent can tell the plane how an order ended. An uninstall that runs as an order
+// therefore has two parts:
+//
+//  1. The order checks everything that can refuse the uninstall, drains the machine so that no new
+//     work starts, starts the second part as a process of its own, and ends.
+//  2. The second part waits until the plane knows the end of the order. It then checks again and
+//     removes the installation. If that fails, it ends the drain and logs the error code.
+//
+// The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
+// two parts would otherwise close the only way to the machine.
+
+// reportWithin limits how long the second part waits for the end of the order and its report.
+const reportWithin = 5 * time.Minute
+
+func lostWorkFlag() ufcli.Flag {
+	return &ufcli.BoolFlag{Name: "accept-lost-work", Usage: "uninstall even if workspaces and running sessions are lost"}
+}
+
+// lostWork returns the argument that passes --accept-lost-work on to another program.
+func lostWork(c *command.Call) string {
+	return "--accept-lost-work=" + strconv.FormatBool(c.Bool("accept-lost-work"))
+}
+
+func uninstallCommand() *command.Command {
+	return &command.Command{Name: "uninstall", Summary: "remove the agent, its service and its files from this machine",
+		Help: `The command refuses if the machine has workspaces or running sessions. With
+--accept-lost-work, it deletes the workspaces with everything in them, as fleet
+uninstall does.
+
+A machine cannot delete its record at the plane. Run fleet delete afterwards.
+
+The command can run as an order. The agent then reports the end of the order first,
+and is removed after that.`,
+		Flags: append(command.JSONFlags(false), lostWorkFlag()), Run: inInstallation(uninstall)}
+}
+
+func finishUninstallCommand() *command.Command {
+	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "uninstall after the plane has learned the end of this order",
+		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "end the drain if the uninstall fails"}},
+		Run:   inInstallation(finishUninstall)}
+}
+
+func uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+	machine := credential.Open(credential.Dir(d.Data)).Machine()
+	action, words := "uninstall", "uninstalled"
+	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
+	if asOrder {
+		action, words = "check-uninstall", "the agent will be uninstalled when this order has ended"
+	}
+	doc, err := maintain(ctx, c, d, lostWork(c), action)
+	if err == nil && asOrder {
+		err = uninstallLater(ctx, c, d)
+	}
+	return c.Show(doc, err, func() error {
+		c.Stdout.Println(words)
+		if machine != "" {
+			c.Notef("to delete the machine at the plane, run on your own computer: fleet delete %s", machine)
+		}
+		return nil
+	})
+}
+
+// uninstallLater drains the machine and starts the second part.
+func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("cannot find this program: %w", err)
+	}
+	drain := filepath.Join(d.Data, place.DrainFile)
+	_, err = os.Lstat(drain)
+	ownDrain := err != nil // a person's drain stays as it is
+	if ownDrain {
+		if err := control(ctx, d.Runtime, wire.PathDrain); err != nil {
+			return err
+		}
+		os.Remove(drain)
+	}
+	cmd := exec.Command(self, "finish-uninstall", lostWork(c), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
+	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}
+	if err = cmd.Start(); err != nil && ownDrain {
+		err = errors.Join(err, control(ctx, d.Runtime, wire.PathUndrain))
+	}
+	return err
+}
+
+func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+	wait, cancel := context.WithTimeout(ctx, reportWithin)
+	defer cancel()
+	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {
+		select {
+		case <-wait.Done():
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
+	_, err := maintain(ctx, c, d, lostWork(c), "uninstall")
+	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
+		return err
+	}
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
+	log.Error("the uninstall that an order started has failed", "code", fault.Of(err).Code) // the message can contain paths (R39)
+	if c.Bool("undrain") {
+		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
+	}
+	return err
+}
+
+// orderUnreported reports whether the session belongs to an order whose end the plane does not know.
+func orderUnreported(d place.Dirs, session string) bool {
+	j, _, err := order.Open(readOnlyJournal{order.Disk(filepath.Join(d.Data, place.OrdersFile))})
+	if err != nil {
+		return false
+	}
+	for _, e := range j.Orders() {
+		if e.Session == session {
+			return true
+		}
+	}
+	return false
+}
+
+// readOnlyJournal keeps order.Open from replacing a missing or damaged journal.
+type readOnlyJournal struct{ order.Disk }
+
+func (readOnlyJournal) Create([]byte) error  { return errors.ErrUnsupported }
+func (readOnlyJournal) Replace([]byte) error { return errors.ErrUnsupported }

@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"context"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+func updateCommand() *command.Command {
+	return &command.Command{Name: "update", Args: "BUNDLE", Min: 1, Max: 1, Summary: "update the agent from a file on this machine",
+		Help: `BUNDLE is a file from fleet artifact bundle, or the manifest (.json) of an artifact.
+The artifact must be signed with a key that this machine already trusts. The command
+does not run the script in a bundle, and changes neither the plane nor any signers.
+
+The agent tries the new version first. If the new version does not check in, the
+machine returns to the previous one. An older bundle installs the older version.
+
+While sessions run, the update is deferred (exit code 8). The command can run as an
+order: its own session does not count.`,
+		Flags: command.JSONFlags(false), Run: inInstallation(update)}
+}
+
+func update(ctx context.Context, c *command.Call, d place.Dirs) error {
+	doc, err := maintain(ctx, c, d, "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile), "update", c.Arg(0))
+	return c.Show(doc, err, func() error {
+		words := "updated to"
+		if doc.Steps[len(doc.Steps)-1].Status == wire.StepSkipped {
+			words = "already runs"
+		}
+		_, err := c.Stdout.Println(words, doc.Artifact.Version)
+		return err
+	})
+}
+
+// updateOlder updates a registered agent if the enrollment has a newer version.
+func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
+	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !artifact.Newer(b.Version(), enroll.CurrentVersion(e.dirs.Data)) {
+		return nil
+	}
+	return e.update(ctx, b)
+}
+
+// place is Bundle.Place, with one exception: an admitted machine that has a newer version keeps this
+// version and its keys for artifacts. The keys in an old bundle are possibly outdated.
+func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
+	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
+		return b.Store(e.dirs.Data)
+	}
+	return b.Place(e.dirs.Data, e.signers)
+}
+
+// settleVersion compares the running agent with the version of the enrollment. It updates the agent,
+// or says why the agent keeps its version.
+func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
+	var st wire.AgentStatus
+	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
+		return err
+	}
+	current, installed := filepath.Join(e.dirs.Data, place.CurrentLink), enroll.CurrentVersion(e.dirs.Data)
+	// If the running version is altered or no longer trusted, Bundle.Place has made b current.
+	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
+		return e.update(ctx, b)
+	}
+	e.Notef("the agent keeps version %s, because %s is not newer; agentd update BUNDLE installs any version", installed, b.Version())
+	return nil
+}
+
+// update switches the agent to the version of the enrollment, with the steps of agentd update.
+func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
+	if err := b.Store(e.dirs.Data); err != nil {
+		return err
+	}
+	dir := artifact.VersionDir(e.dirs.Data, b.ID)
+	_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
+	if err == nil {
+		e.doc.UpdatedTo = b.Version()
+	}
+	return err
+}

@@ -1,0 +1,69 @@
+package logfile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"fleet.example/fleet/core/wire/logtext"
+)
+
+// pollEvery is how often Print looks for new lines.
+const pollEvery = 200 * time.Millisecond
+
+// Print writes the last n lines of the log at path to w. It reads only the files, so it works in any
+// process, and also while agentd is down. If follow is set, Print then writes new lines until the
+// context ends. A missing log is an empty log.
+func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) error {
+	var at position
+	defer func() { at.f.Close() }()
+	var first bytes.Buffer
+	for _, p := range []string{path + ".1", path} {
+		if err := at.advance(p, &first); err != nil {
+			return err
+		}
+	}
+	_, err := w.Write(logtext.Tail(first.Bytes(), n))
+	for follow && err == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pollEvery):
+			err = at.advance(path, w)
+		}
+	}
+	return err
+}
+
+// position is the file that Print has read last. The file stays open, because agentd can rename it
+// before Print has read its end.
+type position struct{ f *os.File }
+
+// advance copies the rest of the open file to w. If path names another file now, advance continues
+// with that file.
+func (p *position) advance(path string, w io.Writer) error {
+	next, err := os.Open(path)
+	if err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
+	}
+	if p.f != nil {
+		_, err := io.Copy(w, io.LimitReader(p.f, 2*Limit))
+		was, _ := p.f.Stat()
+		now, _ := next.Stat()
+		if err != nil || os.SameFile(was, now) {
+			next.Close()
+			return err
+		}
+		p.f.Close()
+	}
+	p.f = next
+	_, err = io.Copy(w, io.LimitReader(next, 2*Limit))
+	return err
+}
