@@ -263,6 +263,19 @@ func artifactCommand(version string) *command.Command {
 					&ufcli.StringFlag{Name: "out", Usage: "`DIR` to write to", Value: "artifacts"},
 					&ufcli.StringSliceFlag{Name: "with", Usage: "add a vendor's probe plugin `FILE`; may be given more than once"},
 					&ufcli.StringFlag{Name: "sign-key", Usage: "sign with the private key `FILE`", EnvVars: []string{"FLEET_SIGN_KEY"}, Required: true})},
+			{Name: "bundle", Summary: "write one file that enrolls or updates a machine without SSH",
+				Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
+keys. It contains no secret, and works for any number of machines. The command prints
+the SHA-256 of the file, as sha256sum does.
+
+Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
+machine shows a code for fleet approve. On an installed machine, agentd update
+fleet-join.sh updates the agent.`,
+				Flags: append(command.JSONFlags(false),
+					&ufcli.StringFlag{Name: "os", Usage: "`GOOS` of the machine: linux or darwin", Value: "linux"},
+					&ufcli.StringFlag{Name: "arch", Usage: "`GOARCH` of the machine: amd64 or arm64", Value: "amd64"},
+					&ufcli.StringFlag{Name: "out", Usage: "`FILE` to write", Value: "fleet-join.sh"},
+					&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"})},
 			{Name: "verify", Args: "MANIFEST", Summary: "verify the signature and the archive of an artifact", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
 			{Name: "trust", Args: "PUBLIC-KEY-FILE", Summary: "trust artifacts that a key signs", Min: 1, Max: 1},
 		}}

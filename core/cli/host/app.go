@@ -48,7 +48,7 @@ var functions = map[string]function{
 	"signers ls": runSignersList, "signers add": runSignersAdd, "signers rm": runSignersRemove,
 	"plugin ls": runPluginList, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
 	"plugin describe": runPluginDescribe, "plugin test": runPluginTest,
-	"artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
+	"artifact bundle": runArtifactBundle, "artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
 }
 
 // bare is like functions, for the commands that do not use the person's directories.

@@ -9,7 +9,8 @@ import (
 
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
-		"artifact-built": builtDoc{Schema: schemaBuilt},
-		"trust":          trustDoc{Schema: wire.SchemaTrust},
+		"artifact-built":  builtDoc{Schema: schemaBuilt},
+		"artifact-bundle": bundleDoc{Schema: schemaBundle},
+		"trust":           trustDoc{Schema: wire.SchemaTrust},
 	})
 }

@@ -67,7 +67,7 @@ var hostileLines = map[string]string{
 	// this computer. They print through the same types as the other commands.
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
-	"artifact build": "", "artifact verify": "", "artifact trust": "",
+	"artifact build": "", "artifact bundle": "", "artifact verify": "", "artifact trust": "",
 	"mux start": "", "mux status": "", "mux stop": "", "version": "",
 }
 

@@ -1,0 +1,152 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/lab"
+)
+
+// console is an account on a host at which a person types, without SSH.
+type console struct {
+	*world
+	h       *lab.Host
+	account string
+	data    string // a pattern for the data directory
+}
+
+// types runs a command, which must end with this exit code and print these words. The variable
+// agentd names the installed program.
+func (c console) types(command string, exit int, words string) string {
+	c.t.Helper()
+	out := c.sh(c.h, c.account, "cd; agentd=$(echo "+c.data+"/current/agentd); { "+command+"; } 2>&1; echo exit $?")
+	if !strings.HasSuffix(out, fmt.Sprintf("exit %d\n", exit)) || !strings.Contains(out, words) {
+		c.t.Fatalf("%s: want exit %d and %q, got\n%s", command, exit, words, out)
+	}
+	return out
+}
+
+// gets writes a bundle, carries it to the host and compares its SHA-256 there. The zero signedBuild
+// stands for the artifact of this tree.
+func (c console) gets(name string, b signedBuild) {
+	c.t.Helper()
+	file, sum := filepath.Join(c.dir, name), ""
+	c.with(b, func() { sum = c.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", file) })
+	if err := c.h.Put(c.account, file, name, 0o644); err != nil {
+		c.t.Fatal(err)
+	}
+	c.types("sha256sum "+name, 0, strings.Replace(sum, file, name, 1))
+}
+
+// joins enrolls the host with fleet-join.sh, and records its address for orders.
+func (c console) joins(name, flags string) {
+	c.t.Helper()
+	c.gets("fleet-join.sh", signedBuild{})
+	done := make(chan error, 1)
+	go func() { // this goroutine ends with the command, or with the test
+		_, err := c.h.Exec(c.t.Context(), c.account, "sh", "-c", "cd; sh fleet-join.sh --jsonl "+flags+" >enroll.out 2>enroll.err")
+		done <- err
+	}()
+	c.must("fleet", "approve", c.enrollStatus(c.h, c.account, "waiting").Code, "--yes", "--name", name)
+	if err := <-done; err != nil {
+		c.t.Fatalf("%v: %s", err, c.sh(c.h, c.account, "cat ~/enroll.err"))
+	}
+	c.must("fleet", "host", "audience", name, strings.Fields(c.types("$agentd id --audience --data "+c.data, 0, "age1"))[0])
+}
+
+// orders runs a script as an order, which must end with this exit code.
+func (c console) orders(name, script string, exit int, flags ...string) {
+	c.t.Helper()
+	args := append([]string{"order", "submit", name, "--wait"}, flags...)
+	if r := c.run("fleet", append(args, "--", "sh", "-c", script+" >order.out 2>&1")...); r.exit != exit {
+		c.t.Fatalf("%s: want exit %d, got %s\n%s", script, exit, r, c.sh(c.h, c.account, "cat ~/order.out; true"))
+	}
+}
+
+// runsBuild checks that the artifact is current, and that agentd runs it.
+func (c console) runsBuild(b signedBuild) {
+	c.t.Helper()
+	c.types("readlink "+c.data+"/current", 0, b.id)
+	c.types("$agentd status --json", 0, b.id)
+}
+
+// TestMachineWithoutSSH joins, updates and removes machines at their console and with orders.
+func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	dana := console{w, h, "dana", dataGlob}
+	dana.joins("box", "")
+	dana.types("$agentd logs -n 1 | wc -l", 0, "1\n")
+	dana.types("chmod 0 "+dataGlob+"/signers; $agentd probe", 0, "signers_unreadable")
+	dana.types("chmod 600 "+dataGlob+"/signers; $agentd probe --json", 0, `"probed": true`)
+	dana.types("$agentd update fleet-join.sh", 0, "already runs")
+	dana.types("$agentd update enroll.out", 9, "is not a bundle")
+	dana.types("head -c 1000000 fleet-join.sh >cut.sh; $agentd update cut.sh", 9, "incomplete")
+
+	w.sys("tar", "-xzf", filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"), "-C", w.dir, "agentd")
+	if err := os.WriteFile(filepath.Join(w.dir, "broken"), []byte("#!/bin/sh\nexit 1\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	next := w.otherArtifact("900.0.0", filepath.Join(w.dir, "agentd"))
+	dana.gets("next.sh", next)
+	dana.gets("broken.sh", w.otherArtifact("901.0.0", filepath.Join(w.dir, "broken")))
+	dana.types("$agentd update next.sh", 9, "not trusted") // the machine joined before this key was trusted
+
+	// Other work defers an update and prevents an uninstall.
+	w.must("fleet", "order", "submit", "box", "--id", "work", "--", "sh", "-c", "touch begun; until [ -e go ]; do sleep 0.05; done")
+	w.nothing(h, "dana", "[ -e ~/begun ] || echo the order has not started")
+	dana.types("sh next.sh", 8, "deferred while 1 session runs")
+	dana.orders("box", "sh next.sh", 8)
+	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 9)
+	dana.types("touch go", 0, "")
+	w.must("fleet", "order", "wait", "work")
+
+	// A newer bundle updates the agent, and keeps the signers of the machine.
+	dana.types("ssh-keygen -q -t ed25519 -N '' -C colleague -f key && $agentd signers add --orders-only <key.pub", 0, "")
+	dana.types("sh next.sh", 0, "updated to 900.0.0")
+	dana.runsBuild(next)
+	dana.types("$agentd signers ls", 0, "colleague")
+
+	// An order survives a version that fails, and an update that works.
+	dana.orders("box", `"$FLEET_AGENTD" update broken.sh`, 1)
+	dana.types("cat order.out", 0, "the former one runs again")
+	dana.runsBuild(next)
+	dana.orders("box", `"$FLEET_AGENTD" update fleet-join.sh`, 0, "--alone")
+	dana.types("readlink "+dataGlob+"/previous", 0, next.id)
+	dana.types("ls "+dataGlob+"/versions | wc -l", 0, "2\n")
+
+	// An update does not start an agent that a person stopped. It repairs an agent that is down.
+	dana.types("$agentd stop && $agentd update next.sh", 9, "a person stopped it")
+	dana.types("$agentd logs", 0, "agentd")
+	dana.types("$agentd probe", 7, "not running")
+	dana.types("rm "+dataGlob+"/latch && $agentd update next.sh", 0, "updated to 900.0.0")
+	dana.runsBuild(next)
+
+	// An older bundle changes nothing, although it does not know the key of the installed version.
+	dana.types("sh fleet-join.sh", 0, "the agent keeps version 900.0.0")
+	dana.runsBuild(next)
+
+	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 0, "--alone")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
+	w.nothing(h, "dana", "ls -d ~/.local/share/fleet-agent ~/.config/systemd/user/fleet* /run/user/*/fleet* /tmp/fleet-* 2>/dev/null; ps -u dana -o comm= | grep -e agentd -e fleet")
+
+	// A system service is removed at the console, and work is lost only with consent.
+	root := console{w, h, "root", "/var/lib/fleet-agent/root"}
+	root.joins("system", "")
+	root.types("d="+root.data+"/workspaces/.records; mkdir -p $d && echo {} >$d/task.json && $agentd uninstall", 9, "1 workspace is on the machine")
+	root.types("$agentd uninstall --accept-lost-work", 0, "fleet delete "+w.show("system").ID)
+	w.nothing(h, "root", "ls -d /var/lib/fleet-agent /etc/systemd/system/fleet* 2>/dev/null; ps -e -o comm= | grep agentd")
+
+	// A directory that a person chose can contain other files, and stays.
+	own := console{w, h, "dana", "/home/dana/own"}
+	own.types("rm enroll.out; mkdir -m 700 own && echo kept >own/notes", 0, "")
+	own.joins("own", "--data own --service-manager plain")
+	own.orders("own", `"$FLEET_AGENTD" update next.sh`, 0)
+	own.types("$agentd uninstall && cat own/notes", 0, "kept")
+	w.nothing(h, "dana", "ps -u dana -o comm= | grep agentd")
+}
