@@ -15,6 +15,8 @@ import (
 var version = "dev"
 
 func main() {
-	time.AfterFunc(time.Second, single.Widen)
-	os.Exit(cli.Main(os.Args, command.OS(), version))
+	widen := time.AfterFunc(time.Second, single.Widen)
+	std := command.OS()
+	std.Typing = func() { widen.Stop() } // with more processors, each keystroke wakes a second thread
+	os.Exit(cli.Main(os.Args, std, version))
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -158,6 +159,9 @@ func (b *sendBuffer) fill(r io.Reader) {
 		if err != nil {
 			return
 		}
+		// Let the uplink send on this thread now. Otherwise a keystroke waits until the runtime has noticed
+		// that the next read blocks, and has woken another thread.
+		runtime.Gosched()
 	}
 }
 

@@ -34,6 +34,9 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
+	if c.Typing != nil {
+		c.Typing()
+	}
 	winch, sizes, done, ended := make(chan os.Signal, 1), make(chan agentclient.Size, 1), make(chan struct{}), make(chan struct{})
 	signal.Notify(winch, syscall.SIGWINCH)
 	go func() {

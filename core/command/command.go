@@ -100,6 +100,8 @@ type IO struct {
 	// Dir is the directory in which the person runs the command. If Dir is empty, the working
 	// directory of this process is used.
 	Dir string
+	// Typing is called when a command begins to relay keystrokes. It can be nil.
+	Typing func()
 }
 
 // Signals relays the given signals to c until stop() is called.
@@ -154,6 +156,8 @@ type Call struct {
 	Getenv func(string) string
 	// Signals relays signals of the process, like IO.Signals.
 	Signals func(c chan<- os.Signal, sig ...os.Signal) (stop func())
+	// Typing is IO.Typing.
+	Typing func()
 
 	Args  []string // the arguments without flags
 	Rest  []string // the words after `--`, if the command has RestRequired
@@ -381,7 +385,7 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
 	}
-	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals,
+	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
 		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
 	for name, value := range config {
 		if known(inv.flags, name) && !values.IsSet(name) {

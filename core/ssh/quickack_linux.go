@@ -10,7 +10,8 @@ import (
 // quickAck makes a connection acknowledge received data immediately. Without a terminal, sshd
 // leaves Nagle's algorithm on, so it sends a second small write only after the first one is
 // acknowledged. Linux can delay that acknowledgement by 40 ms. The kernel resets the option
-// (tcp(7), TCP_QUICKACK), so it is set again after every read.
+// (tcp(7), TCP_QUICKACK), so it is set again before every read. Setting it sends an outstanding
+// acknowledgement, so the caller gets its data first.
 func quickAck(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -29,7 +30,6 @@ type quickAckConn struct {
 }
 
 func (p *quickAckConn) Read(b []byte) (int, error) {
-	n, err := p.TCPConn.Read(b)
 	p.raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) })
-	return n, err
+	return p.TCPConn.Read(b)
 }
