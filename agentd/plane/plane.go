@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -267,7 +268,7 @@ func (c *Client) Reach(ctx context.Context) error {
 	defer resp.Body.Close()
 	io.Copy(io.Discard, io.LimitReader(resp.Body, wire.MaxAnswer))
 	if resp.StatusCode != http.StatusOK {
-		return refusal(resp.StatusCode, "", nil)
+		return refusal(resp.StatusCode, nil, nil)
 	}
 	return nil
 }
@@ -329,16 +330,14 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 		}
 		return nil
 	}
-	return refusal(resp.StatusCode, resp.Header.Get("Retry-After"), b)
+	return refusal(resp.StatusCode, resp.Header, b)
 }
 
 // refusal returns the Refusal for an answer with an error status. It accepts an error code only
 // with the HTTP status that belongs to the code.
-func refusal(status int, retryAfter string, body []byte) *Refusal {
+func refusal(status int, header http.Header, body []byte) *Refusal {
 	r := &Refusal{Status: status, Message: "the plane answered with status " + strconv.Itoa(status)}
-	if s, err := strconv.ParseFloat(strings.TrimSpace(retryAfter), 64); err == nil && s > 0 && !math.IsInf(s, 0) {
-		r.RetryAfter = time.Duration(min(s, maxRetryAfter.Seconds()) * float64(time.Second))
-	}
+	r.RetryAfter = retryafter.Of(header, maxRetryAfter)
 	var doc wire.Error
 	if json.Unmarshal(body, &doc) != nil || doc.Error.Code == "" {
 		r.Message = fmt.Sprintf("the answer with status %d is not from the plane; a captive portal or a proxy may have sent it", status)

@@ -215,7 +215,7 @@ func FuzzAnswer(f *testing.F) { // R22
 	f.Add(410, `{"error":{"code":"revoked","machine":"m_x"}}`, "")
 	f.Add(503, `<html>`, "1e300")
 	f.Fuzz(func(t *testing.T, status int, body, after string) {
-		r := refusal(status, after, []byte(body))
+		r := refusal(status, http.Header{"Retry-After": {after}}, []byte(body))
 		if r.RetryAfter < 0 || r.RetryAfter > maxRetryAfter {
 			t.Fatalf("retry after %v", r.RetryAfter)
 		}

@@ -30,12 +30,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
@@ -361,7 +361,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
 		e.Exit = fault.Unreachable
 		e.Msg = "the plane cannot answer now: " + msg
-		if s, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && s > 0 && e.Hint == "" {
+		if s := int(retryafter.Of(resp.Header, 24*time.Hour).Seconds()); s > 0 && e.Hint == "" {
 			e.Hint = fmt.Sprintf("try again in %d seconds", s)
 		}
 	}
