@@ -225,3 +225,16 @@ func FuzzReadKnownHosts(f *testing.F) {
 		FindEvidence(lines, "x", k, time.Now())
 	})
 }
+
+func TestPrincipalWithWildcard(t *testing.T) {
+	key, authority := newKey(t)
+	cert := &ssh.Certificate{Key: key, CertType: ssh.HostCert, ValidPrincipals: []string{"*.example.org"}, ValidBefore: ssh.CertTimeInfinity}
+	if err := cert.SignCert(rand.Reader, authority); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"a.example.org": true, "[a.example.org]:2222": true, "example.org": false, "a.example.org.test": false} {
+		if err := checkHostCert(cert, name, time.Now()); (err == nil) != want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -247,6 +247,10 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
 		return fmt.Errorf("it expired at %s", time.Unix(int64(cert.ValidBefore), 0).UTC().Format(time.RFC3339))
 	}
+	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert compares only literally.
+	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return wildcard(p, host) }); i >= 0 {
+		host = cert.ValidPrincipals[i]
+	}
 	return checker.CheckCert(host, cert)
 }
 

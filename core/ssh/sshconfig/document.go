@@ -89,6 +89,10 @@ var supported = map[string]bool{
 func (c *Config) NotHonoured() []Line {
 	var out []Line
 	for _, l := range c.dump.lines {
+		if _, seconds, _ := strings.Cut(l.Value, " "); l.Keyword == "rekeylimit" && seconds != "" && seconds != "0" {
+			l.Value = "default " + seconds // fleet honours the amount of data, but not the time
+			out = append(out, l)
+		}
 		if supported[l.Keyword] || slices.Contains(c.defaults.all(l.Keyword), l.Value) || isNone(l.Value) && !c.defaults.has(l.Keyword) {
 			continue
 		}

@@ -140,3 +140,12 @@ func TestDefaultsLeaveListsNil(t *testing.T) {
 		t.Errorf("%+v, %v", c, c.NotHonoured())
 	}
 }
+
+func TestTimeOfRekeyLimitIsListedAsIgnored(t *testing.T) {
+	for value, want := range map[string]int{"1024 0": 0, "1024 3600": 1} {
+		c := &Config{dump: parseDump("rekeylimit " + value + "\n")}
+		if got := c.NotHonoured(); len(got) != want {
+			t.Errorf("%s: %v", value, got)
+		}
+	}
+}
