@@ -39,5 +39,14 @@ func synced() bool {
 	if _, err := syscall.Adjtimex(&tx); err != nil {
 		return true // the kernel cannot tell
 	}
-	return tx.Status&staUnsync == 0
+	return disciplined(&tx)
+}
+
+// unknownError is the maximum error of a clock that nothing synchronizes, in microseconds.
+const unknownError = 16_000_000
+
+// disciplined reports whether a time service has synchronized the clock. Without rtcsync, chrony leaves
+// STA_UNSYNC set and only lowers the maximum error (set_sync_status in its sys_timex.c).
+func disciplined(tx *syscall.Timex) bool {
+	return tx.Status&staUnsync == 0 || tx.Maxerror < unknownError
 }
