@@ -75,8 +75,8 @@ func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
 	var ev wire.WatchEvent
 	for ev = f.next(); ev.Event == wire.WatchCreated; ev = f.next() {
 	}
-	if ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchLimit || !strings.Contains(ev.Error.Message, "max_user_watches is ") ||
-		!strings.Contains(ev.Error.Message, dir+"/new2") || !strings.Contains(ev.Error.Hint, "sysctl fs.inotify.max_user_watches=") {
+	if ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchLimit || !strings.Contains(ev.Error.Message, "user.max_inotify_watches is 6") ||
+		!strings.Contains(ev.Error.Message, dir+"/new2") || !strings.Contains(ev.Error.Hint, "sysctl user.max_inotify_watches=") {
 		t.Errorf("%+v %+v", ev, ev.Error)
 	}
 	// The end of a watch frees its inotify watches.
@@ -84,7 +84,7 @@ func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
 	limit("max_inotify_instances", 1)
 	var refused *wire.Refusal
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); !errors.As(err, &refused) || refused.Code != wire.CodeWatchLimit ||
-		!strings.Contains(refused.Msg, "inotify instances") || !strings.Contains(refused.Hint, "fs.inotify.max_user_instances=") {
+		!strings.Contains(refused.Msg, "inotify instances") || !strings.Contains(refused.Hint, "user.max_inotify_instances=") {
 		t.Errorf("%v", err)
 	}
 }

@@ -1,10 +1,13 @@
 package watch
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"os"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -409,16 +412,13 @@ func (l *treeScan) drop(n *node) {
 // watchError explains an error of inotify. If a system limit was reached, it names the limit
 // and its remedy.
 func watchError(err error, path string) error {
-	const hint = "raise the limit on that machine with `sysctl %s=NUMBER` (to keep the new limit after a reboot, set it in /etc/sysctl.d too), or watch fewer directories, for example with --shallow"
 	switch {
 	case errors.Is(err, unix.ENOSPC):
-		return &wire.Refusal{Code: wire.CodeWatchLimit, Msg: fmt.Sprintf("cannot watch %s: the account has reached its limit of inotify watches%s", path, limitValue("max_user_watches")),
-			Hint: fmt.Sprintf(hint, "fs.inotify.max_user_watches")}
+		return limitReached(path, "watches")
 	case errors.Is(err, unix.EMFILE):
 		if fd, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // files can still be opened, so the limit of inotify instances was reached
 			unix.Close(fd)
-			return &wire.Refusal{Code: wire.CodeWatchLimit, Msg: fmt.Sprintf("cannot watch %s: the account has reached its limit of inotify instances%s", path, limitValue("max_user_instances")),
-				Hint: fmt.Sprintf(hint, "fs.inotify.max_user_instances")}
+			return limitReached(path, "instances")
 		}
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path)}
@@ -426,11 +426,17 @@ func watchError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-// limitValue returns the current value of an inotify limit as text, or "".
-func limitValue(limit string) string {
-	b, err := os.ReadFile("/proc/sys/fs/inotify/" + limit)
-	if err != nil {
-		return ""
+// limitReached names the limit of inotify "watches" or "instances". A user namespace has its own
+// limit besides that of the system, and the lower one applies.
+func limitReached(path, kind string) *wire.Refusal {
+	const hint = "raise the limit on that machine with `sysctl %s=NUMBER` (to keep the new limit after a reboot, set it in /etc/sysctl.d too), or watch fewer directories, for example with --shallow"
+	name, lowest, value := "fs.inotify.max_user_"+kind, math.MaxInt, ""
+	for _, limit := range []string{name, "user.max_inotify_" + kind} {
+		b, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(limit, ".", "/")) // a missing file gives no number
+		if n, err := strconv.Atoi(string(bytes.TrimSpace(b))); err == nil && n < lowest {
+			name, lowest, value = limit, n, fmt.Sprintf(" (%s is %d)", limit, n)
+		}
 	}
-	return fmt.Sprintf(" (fs.inotify.%s is %s)", limit, strings.TrimSpace(string(b)))
+	return &wire.Refusal{Code: wire.CodeWatchLimit, Hint: fmt.Sprintf(hint, name),
+		Msg: fmt.Sprintf("cannot watch %s: the account has reached its limit of inotify %s%s", path, kind, value)}
 }
