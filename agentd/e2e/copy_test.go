@@ -51,10 +51,11 @@ func TestCopyCommand(t *testing.T) {
 		{args: "cp DIR/src/a box:DIR/none/x", errs: "no such file or directory", exit: 5},
 		{args: "cp -r box:DIR/src other:DIR/src/sub", errs: "cannot be copied into itself", exit: 9},
 		{args: "cp -r box:DIR/src other:DIR/src/new", errs: "cannot be copied into itself", exit: 9},
+		{args: "cp DIR/src/a box:/proc/a", errs: "/proc/a", exit: 5},
 		{args: "cp a b", errs: "is on a machine", exit: 2},
 	} {
 		out, errOut, exit := m.fleet("", strings.Fields(strings.ReplaceAll(x.args, "DIR", dir))...)
-		if out != "" || exit != x.exit || !strings.Contains(errOut, x.errs) || x.errs == "" && errOut != "" {
+		if out != "" || exit != x.exit || strings.Count(errOut, x.errs) != 1 || x.errs == "" && errOut != "" {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q", x.args, exit, out, errOut)
 		}
 		if x.want != "" {
@@ -115,5 +116,13 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 		if left, _ := exec.Command("find", dir+"/"+to, "-name", ".fleet-tmp-*").Output(); len(left) != 0 {
 			t.Errorf("%s: temporary files are left: %s", x.args, left)
 		}
+	}
+}
+
+func TestFileListNamesOwners(t *testing.T) {
+	m, _, _ := installed(t)
+	m.start()
+	if out, errOut, _ := m.fleet("", "file", "ls", "-d", "box:/"); !strings.Contains(out, " root:") {
+		t.Errorf("want the owner root, got %s%s", out, errOut)
 	}
 }

@@ -71,6 +71,7 @@ type Files struct {
 	Home  string // relative paths start here
 	Umask fs.FileMode
 
+	owners owners
 	parent *Files // if set, this Files uses the locks of parent (see Within)
 
 	mu    sync.Mutex
@@ -166,6 +167,7 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 		Mode: fmt.Sprintf("%04o", durable.Permissions(st.Mode())), ModifiedAt: wire.Time{Time: st.ModTime()}, ETag: etag(st)}
 	if s, ok := st.Sys().(*syscall.Stat_t); ok {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
+		i.User, i.Group = f.owners.names(i.UID, i.GID)
 	}
 	if i.Type == wire.FileSymlink {
 		if to, err := f.Tree.Readlink(at); err == nil {

@@ -174,7 +174,11 @@ func runCopy(ctx context.Context, c *command.Call, src, dst *copyPlace) error {
 	}
 	if r.failed == 1 && result.Files+result.Directories+result.Links == 0 {
 		p := r.problems[0] // there was only one file to copy, and this is why it was not copied
-		return agentclient.Refusal(wire.ErrorDetail{Code: p.Code, Message: p.Message})
+		err := agentclient.Refusal(wire.ErrorDetail{Code: p.Code, Message: p.Message})
+		if c.WantsJSON() {
+			return err
+		}
+		return &command.Exit{Status: fault.Of(err).Exit} // trouble has printed the message
 	}
 	if c.WantsJSON() {
 		if err := c.Print(wire.Copy{Schema: wire.SchemaCopy, Source: wire.Bytes(src.word), Destination: wire.Bytes(dst.word),

@@ -1,9 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -120,7 +120,7 @@ func fileLs(ctx context.Context, c *command.Call, m fanout.Machine, a *agentclie
 			return c.Print(i)
 		}
 		all = append(all, i)
-		memory += 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag)
+		memory += 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag) + len(i.User) + len(i.Group)
 		if len(all) > listAtMost || memory > listBytes {
 			return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or very long ones", listAtMost).WithHint("use --jsonl")
 		}
@@ -161,7 +161,8 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 			sh = warning
 			name += " (" + i.Type + ")"
 		}
-		g.add(cell{text: i.Mode}, cell{text: fmt.Sprintf("%d:%d", i.UID, i.GID)}, cell{text: strconv.FormatInt(i.Size, 10)},
+		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
+		g.add(cell{text: i.Mode}, cell{text: command.Fit(owner, 65)}, cell{text: strconv.FormatInt(i.Size, 10)},
 			cell{text: i.ModifiedAt.Local().Format(time.DateTime)}, cell{name, sh})
 	}
 	return g.write(screenOf(c))

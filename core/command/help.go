@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"strings"
@@ -103,7 +104,8 @@ func (a *App) usageLine(inv *invocation) string {
 }
 
 func (a *App) showHelp(std IO, inv *invocation) int {
-	w := printable.Lines(std.Stdout)
+	page := bufio.NewWriter(std.Stdout)
+	w := printable.Lines(page)
 	switch {
 	case inv.topic != "":
 		fmt.Fprintln(w, paragraphs(inv.topic))
@@ -125,6 +127,9 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		listCommands(w, inv.leaf.Sub)
 		listCommands(w, inv.leaf.Verbs)
 		listFlags(w, inv.flags)
+	}
+	if err := page.Flush(); err != nil {
+		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
 	}
 	return fault.OK
 }

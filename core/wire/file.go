@@ -103,6 +103,9 @@ type FileInfo struct {
 	Mode   string `json:"mode"` // octal, with setuid, setgid and sticky: 0644, 4755
 	UID    int    `json:"uid"`
 	GID    int    `json:"gid"`
+	// User and Group are the names of UID and GID. They are left out if the machine does not know them.
+	User  string `json:"user,omitempty"`
+	Group string `json:"group,omitempty"`
 	// ModifiedAt has a resolution of milliseconds. ETag is different after every change, even
 	// if ModifiedAt is the same.
 	ModifiedAt Time   `json:"modified_at"`

@@ -158,7 +158,7 @@ func runLink(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	l, err := in.Link(ctx, m.ID, c.Arg(1), e.sshFlags())
-	return c.Show(l, err, func() error {
+	return c.Show(linkDoc{wire.SchemaLink, l}, err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
@@ -187,4 +187,10 @@ func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []
 	return slices.DeleteFunc(a.Mux.Connections, func(w wire.MuxConnection) bool {
 		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.Machine)
 	})
+}
+
+// linkDoc is fleet.link/v1.
+type linkDoc struct {
+	Schema string `json:"schema"`
+	operator.Link
 }

@@ -63,6 +63,12 @@ func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	}}, nil
 }
 
+// resultDoc is fleet.result/v1. A command for one machine prints it if it has no document of its own.
+type resultDoc struct {
+	Schema string `json:"schema"`
+	wire.Result
+}
+
 // single calls do() for the only machine, which the argument names.
 func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do Do) error {
 	o := Alone(c, m)
@@ -89,7 +95,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do D
 		printed = c.Print(what.Document)
 	case err != nil || what.Exit != 0 || what.Printed:
 	case c.WantsJSON():
-		printed = c.Print(res)
+		printed = c.Print(resultDoc{wire.SchemaResult, res})
 	case what.Show != nil:
 		printed = what.Show(c)
 	default:
