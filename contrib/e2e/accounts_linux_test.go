@@ -113,4 +113,8 @@ systemctl restart systemd-logind`)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("without a passwd line: %v: %s", err, out)
 	}
+
+	// The right fingerprint of another key does not excuse a change of the pinned key (R2).
+	w.sh(h, "root", `cd /etc/ssh && rm ssh_host_ecdsa_key* && ssh-keygen -q -t ecdsa -N '' -f ssh_host_ecdsa_key`)
+	w.fails(6, "host key changed", w.installArgs(h, kim, "system")...)
 }
