@@ -1,7 +1,8 @@
 // Package agent connects the parts of agentd and decides when it exits.
 //
 // agentd exits only after an explicit stop, for a restart or update that hands over
-// to another program, or on a signal (R29). A refusal from the plane, an error, a
+// to another program, to get new groups (see AwaitsGroups), or on a signal (R29).
+// A refusal from the plane, an error, a
 // full disk, a missing network or a missing socket directory never makes it exit.
 // It reports such a state and tries again.
 //
@@ -45,6 +46,7 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/session"
@@ -103,6 +105,8 @@ type Agent struct {
 	workspaces  *workspace.Manager
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
 	tokens      *token.Set
+	groups      *login.Groups
+	exiting     sync.Once // see AwaitsGroups
 	draining    atomic.Bool
 	latched     atomic.Bool
 	sockErr     atomic.Pointer[string]
@@ -322,6 +326,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
+	a.groups = &login.Groups{Account: a.Account.Name, Inherited: a.underSystemd("user")}
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}
@@ -337,6 +342,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
 		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkSoon,
 		Facts: func() {
+			a.AwaitsGroups(ctx, true)
 			a.capacity.Read()
 			a.writeFacts()
 		}}
@@ -377,6 +383,9 @@ func (a *Agent) findings() []wire.Blocker {
 	}
 	if f := a.sessions.Unusable(); f != nil {
 		out = append(out, *f)
+	}
+	if b := a.groupBlocker(); b != nil {
+		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {
 		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory")

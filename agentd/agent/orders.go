@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/session"
@@ -32,7 +33,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if j == nil {
 		return
 	}
-	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces}, Dial: a.dialForOrders, Holds: a.holdsOrders,
+	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
@@ -126,6 +127,9 @@ func (a *Agent) holdsOrders() string {
 	if a.draining.Load() {
 		return wire.CodeDraining
 	}
+	if a.AwaitsGroups(context.Background(), false) {
+		return "groups_changed"
+	}
 	// Compare the clocks here, because the probes can take minutes to report a wrong clock.
 	if off := a.loop.Load().Offset(); off == nil || off.Abs() >= clockMatters {
 		return "clock_skew"
@@ -146,10 +150,16 @@ func (a *Agent) holdsOrders() string {
 type orderSessions struct {
 	sessions   *session.Manager
 	workspaces *workspace.Manager
+	data       string // the data directory
 }
 
 // Start implements order.Sessions.
 func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	kept, unusable := login.Kept(s.data)
+	if unusable != nil {
+		s.sessions.Log.Warn("an order starts without the variables of a login; fleet install stores them again", "error", unusable)
+	}
+	ctx = login.With(ctx, kept)
 	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
 	for _, arg := range o.Argv {
 		req.Argv = append(req.Argv, string(arg))

@@ -42,7 +42,9 @@ import (
 
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/sshagent"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/watch"
 	"fleet.example/fleet/agentd/workspace"
@@ -77,11 +79,14 @@ type Server struct {
 	Workspaces *workspace.Manager
 	Log        *logfile.File // served by the logs route
 	Logger     hclog.Logger
+	// AwaitsGroups is agent.Agent.AwaitsGroups. It can be nil.
+	AwaitsGroups func(ctx context.Context, ask bool) bool
 
 	once      sync.Once
 	forwards  chan struct{}
 	fileCalls fileCallSet
 	copies    copies
+	sshAgents sshagent.Sockets
 }
 
 const (
@@ -119,6 +124,7 @@ var agentRoutes = []route{
 	{"GET", wire.PathSessions + "/{id}", anyToken, (*Server).showSession},
 	{"GET", wire.PathSessions + "/{id}/stream", anyToken, (*Server).streamSession},
 	{"POST", wire.PathSessions + "/{id}/signal", anyToken, (*Server).signalSession},
+	{"GET", wire.PathSessions + "/{id}" + wire.PathSSHAgent, fullToken, (*Server).lendSSHAgent},
 	{"GET", wire.PathForward, anyToken, (*Server).forward},
 	{"POST", wire.PathTree, anyToken, (*Server).tree},
 	{"GET", wire.PathWorkspaces, fullToken, (*Server).listWorkspaces},
@@ -190,16 +196,21 @@ func otherMethod(method string) string {
 func (s *Server) authenticate(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-		scope, valid := "", false
+		grant, valid := token.Grant{}, false
 		if ok {
-			scope, valid = s.Tokens.Check(secret.Of(t))
+			grant, valid = s.Tokens.Check(secret.Of(t))
 		}
-		if !valid || !loopback.Admit(r) {
+		// If agentd restarts for new groups, the token is about to end. The client then asks for a new one.
+		if !valid || !loopback.Admit(r) || s.awaitsGroups(r, false) {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
-		next.ServeHTTP(w, withScope(r, scope))
+		next.ServeHTTP(w, withScope(r.WithContext(login.With(r.Context(), grant.Login)), grant.Scope))
 	})
+}
+
+func (s *Server) awaitsGroups(r *http.Request, ask bool) bool {
+	return s.AwaitsGroups != nil && s.AwaitsGroups(r.Context(), ask)
 }
 
 // AgentServer returns the server for agent.sock. It must be used with a listener that Listen

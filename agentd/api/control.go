@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/core/wire"
 )
@@ -34,7 +35,15 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	if !(req.LifetimeS >= 0 && req.LifetimeS <= token.MaxLifetime.Seconds()) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("invalid token lifetime (limit %v)", token.MaxLifetime))
 	}
-	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), req.Workspace)
+	if req.Login != nil {
+		if err := login.Check(req.Login); err != nil {
+			return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
+		}
+	}
+	if s.awaitsGroups(r, req.Login != nil) {
+		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent restarts, because the account's groups have changed")
+	}
+	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), token.Grant{Scope: req.Workspace, Login: req.Login})
 	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
 	s.Sessions.Prepare() // the client is likely to start a session next
 	return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/files"
+	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -16,7 +17,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	s, _ := newTestServer(t)
 	s.Files = &files.Files{Tree: files.Everything{}, Home: t.TempDir()}
 	h := s.AgentServer().Handler
-	tok, _ := s.Tokens.Mint(time.Minute, "")
+	tok, _ := s.Tokens.Mint(time.Minute, token.Grant{})
 	id := strings.Repeat("0a", 16)
 	for _, x := range []struct {
 		upgrade, body string

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/files"
+	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -42,7 +43,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		}
 		s, _ := newTestServer(t)
 		s.Files = &files.Files{Tree: files.Everything{}, Home: dir}
-		tok, _ := s.Tokens.Mint(time.Hour, "")
+		tok, _ := s.Tokens.Mint(time.Hour, token.Grant{})
 		l := pipeListener{make(chan net.Conn), make(chan struct{})}
 		srv := s.AgentServer()
 		go srv.Serve(l)               // this goroutine ends when the server is closed

@@ -50,18 +50,24 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 		return targetError(to, err)
 	}
 	defer far.Close()
+	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
+}
+
+// switchProtocol switches the client's connection to a protocol, and calls serve() with it. header contains
+// further lines of the response.
+func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(net.Conn)) error {
 	near, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return err
 	}
 	defer near.Close()
 	near.SetDeadline(time.Now().Add(headerTimeout))
-	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeForward+"\r\n\r\n")
+	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+protocol+"\r\n"+header+"\r\n")
 	if rw.Flush() != nil {
 		return nil
 	}
 	near.SetDeadline(time.Time{})
-	socket.Splice(bufferedConn{rawConn(near), rw.Reader}, far)
+	serve(bufferedConn{rawConn(near), rw.Reader})
 	return nil
 }
 

@@ -2,9 +2,11 @@ package api
 
 import (
 	"context"
+	"io/fs"
 	"net/http"
 
 	"fleet.example/fleet/agentd/files"
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -25,8 +27,13 @@ func withScope(r *http.Request, workspace string) *http.Request {
 // release() after it has opened the files that it needs. These files stay open.
 func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err error) {
 	scope := scopeOf(r)
+	within := func(tree files.Tree, home string) *files.Files {
+		f := s.Files.Within(tree, home)
+		f.Umask = fs.FileMode(login.Umask(r.Context(), int(f.Umask)))
+		return f
+	}
 	if scope == "" {
-		return s.Files, func() {}, nil
+		return within(s.Files.Tree, s.Files.Home), func() {}, nil
 	}
 	ws, err := s.Workspaces.Get(scope)
 	if err != nil {
@@ -36,7 +43,7 @@ func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err e
 	if err != nil {
 		return nil, nil, err
 	}
-	return s.Files.Within(tree, ws.Path), tree.Close, nil
+	return within(tree, ws.Path), tree.Close, nil
 }
 
 func scopeError(scope string) error {

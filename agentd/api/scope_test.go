@@ -15,6 +15,7 @@ import (
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/files"
+	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -57,8 +58,8 @@ func newScopeTest(t *testing.T) *scopeTest {
 	}
 	a.put(dir+"/secret", "secret")
 	a.put(a.bound+"/file", "bound")
-	a.mine, _ = s.Tokens.Mint(0, "mine")
-	a.all, _ = s.Tokens.Mint(0, "")
+	a.mine, _ = s.Tokens.Mint(0, token.Grant{Scope: "mine"})
+	a.all, _ = s.Tokens.Mint(0, token.Grant{})
 	return a
 }
 

@@ -36,7 +36,7 @@ func (m *Manager) Create(ctx context.Context, req wire.SessionRequest) (string, 
 }
 
 func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) (_ string, err error) {
-	cfg, argv0, err := m.configure(req)
+	cfg, argv0, err := m.configure(ctx, req)
 	if err != nil {
 		return "", err
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/wire"
@@ -75,6 +76,7 @@ type Manager struct {
 	foundOpen  bool                // maybeAlive includes the sessions that existed before this process started
 	alone      *alone              // the session that must run alone, or nil
 	children   children
+	limits     login.Limits
 	exited     atomic.Pointer[map[string]*exited] // the ended sessions of the last List, by ID; the map is never changed
 
 	sweeping   atomic.Bool

@@ -1,12 +1,14 @@
 package session
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/wire"
 )
@@ -20,12 +22,12 @@ const (
 // configuration still lacks what Create adds: ID, directory, socket and token. configure
 // does not access the disk. If a program or directory is missing, the start fails, and the
 // exit record says so.
-func (m *Manager) configure(req wire.SessionRequest) (*shim.Config, string, error) {
+func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim.Config, string, error) {
 	bad := func(format string, args ...any) (*shim.Config, string, error) {
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}
 	}
-	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: m.Umask, Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
-		Limit: defaultLimit, Drop: !req.Attached}
+	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
+		Limit: defaultLimit, Drop: !req.Attached, Limits: m.limits.Changes(ctx)}
 	switch {
 	case req.Shell && len(req.Argv) > 0:
 		return bad("argv cannot be combined with the login shell")
@@ -45,7 +47,7 @@ func (m *Manager) configure(req wire.SessionRequest) (*shim.Config, string, erro
 		size += len(a)
 	}
 	env := map[string]string{}
-	for _, kv := range m.Account.Environ(m.Getenv) {
+	for _, kv := range login.Environ(ctx, m.Account.Environ(m.Getenv)) {
 		k, v, _ := strings.Cut(kv, "=")
 		env[k] = v
 	}

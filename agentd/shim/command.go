@@ -64,6 +64,9 @@ func start(c *Config) (*command, error) {
 		return nil, fmt.Errorf("cannot use working directory: %s is not a directory", c.Cwd)
 	}
 	cmd := &exec.Cmd{Path: path, Args: c.Argv, Env: c.Env, Dir: c.Cwd}
+	if err := withLimits(cmd, c.Limits); err != nil {
+		return nil, err
+	}
 	if c.PTY != nil {
 		size := &pty.Winsize{Rows: c.PTY.Rows, Cols: c.PTY.Cols}
 		made, err := pty.StartWithAttrs(cmd, size, &syscall.SysProcAttr{Setsid: true, Setctty: true})

@@ -38,6 +38,8 @@ type Config struct {
 	Limit  int64       `json:"limit"`
 	Drop   bool        `json:"drop"` // at the limit, delete the oldest output instead of pausing the command
 
+	Limits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
+
 	Input    []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the longest time that the command runs; 0: no limit
 }

@@ -23,6 +23,9 @@ const (
 
 // Main runs agentd-shim and returns its exit code.
 func Main() int {
+	if len(os.Args) > 4 && os.Args[1] == limitsArg {
+		return execLimited(os.Args[2], os.Args[3], os.Args[4:])
+	}
 	debug.SetGCPercent(10)
 	debug.SetMemoryLimit(16 << 20)
 	hangups, ignored := catchSignals()

@@ -3,11 +3,13 @@
 package token
 
 import (
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
 )
 
 // defaultLifetime applies if the client requests no lifetime. MaxLifetime is the longest lifetime
@@ -30,18 +32,23 @@ type Set struct {
 type entry struct {
 	digest secret.Digest
 	until  time.Time
-	scope  string
+	Grant
 }
 
-// Mint creates a token with the given lifetime. 0 means defaultLifetime. The scope is the workspace
-// to which the token is limited, or "" for no limit.
-func (s *Set) Mint(life time.Duration, scope string) (secret.Text, time.Time) {
+// Grant is what a token stands for.
+type Grant struct {
+	Scope string         // the workspace to which the token is limited, or "" for no limit
+	Login *wire.SSHLogin // can be nil; never changed
+}
+
+// Mint creates a token with the given lifetime. 0 means defaultLifetime.
+func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
 	if life <= 0 {
 		life = defaultLifetime
 	}
 	t := secret.New("fa_")
 	now := time.Now()
-	e := entry{t.Digest(), now.Add(min(life, MaxLifetime)), scope}
+	e := entry{t.Digest(), now.Add(min(life, MaxLifetime)), g}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.prune(now)
@@ -53,6 +60,9 @@ func (s *Set) Mint(life time.Duration, scope string) (secret.Text, time.Time) {
 			}
 		}
 		s.list = append(s.list[:first], s.list[first+1:]...)
+	}
+	if i := slices.IndexFunc(s.list, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
+		e.Login = s.list[i].Login // most logins are equal, so they share their memory
 	}
 	s.list = append(s.list, e)
 	return t, e.until
@@ -69,9 +79,9 @@ func (s *Set) prune(now time.Time) {
 	s.list = kept
 }
 
-// Check reports whether the token is valid, and returns its scope. It always compares every
+// Check reports whether the token is valid, and returns its grant. It always compares every
 // stored digest (R24).
-func (s *Set) Check(t secret.Text) (scope string, valid bool) {
+func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	d := t.Digest()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,16 +91,16 @@ func (s *Set) Check(t secret.Text) (scope string, valid bool) {
 		digests[i] = s.list[i].digest
 	}
 	if i := secret.Match(d, digests...); i >= 0 && !t.Empty() {
-		return s.list[i].scope, true
+		return s.list[i].Grant, true
 	}
-	return "", false
+	return Grant{}, false
 }
 
 // Revoke revokes all tokens of a scope.
 func (s *Set) Revoke(scope string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.list = slices.DeleteFunc(s.list, func(e entry) bool { return e.scope == scope })
+	s.list = slices.DeleteFunc(s.list, func(e entry) bool { return e.Scope == scope })
 }
 
 // RevokeAll revokes all tokens and returns their number.

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -46,7 +47,7 @@ func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string
 	if len(r.Repos) == 0 {
 		return nil
 	}
-	g, err := m.git(r, env)
+	g, err := m.git(ctx, r, env)
 	if err != nil {
 		return err
 	}
@@ -74,8 +75,8 @@ type git struct {
 // session can replace that file with something that blocks git, such as a FIFO.
 const answerTimeout = 30 * time.Second
 
-func (m *Manager) git(r *record, env map[string]string) (*git, error) {
-	all := m.environ(r, env)
+func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*git, error) {
+	all := m.environ(ctx, r, env)
 	program, err := lookPath("git", all)
 	if err != nil {
 		return nil, wire.Refuse(wire.CodeToolMissing, "git is not installed on this machine: %v", err).WithHint("install git on the machine; fleet does not install tools")
@@ -84,7 +85,7 @@ func (m *Manager) git(r *record, env map[string]string) (*git, error) {
 	if variable(all, "GIT_SSH_COMMAND") == "" && variable(all, "GIT_SSH") == "" {
 		all = append(all, "GIT_SSH_COMMAND=ssh -oBatchMode=yes") // nobody could answer a prompt
 	}
-	return &git{program, all, m.Umask, r, answerTimeout}, nil
+	return &git{program, all, login.Umask(ctx, m.Umask), r, answerTimeout}, nil
 }
 
 func (g *git) run(ctx context.Context, dir string, args ...string) (out, tail string, err error) {

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -128,15 +129,15 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", fmt.Errorf("cannot write the script: %w", err)
 	}
-	_, tail, err = run(ctx, command{argv: []string{r.Shell, f.Name()}, env: m.environ(r, env), dir: r.Path, umask: m.Umask,
+	_, tail, err = run(ctx, command{argv: []string{r.Shell, f.Name()}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
 	return tail, err
 }
 
 // environ returns the environment of scripts and git: the environment of a session, the variables
 // in env, and the workspace's variables.
-func (m *Manager) environ(r *record, env map[string]string) []string {
-	out := m.Account.Environ(m.Getenv)
+func (m *Manager) environ(ctx context.Context, r *record, env map[string]string) []string {
+	out := login.Environ(ctx, m.Account.Environ(m.Getenv))
 	for k, v := range env {
 		out = append(out, k+"="+v)
 	}

@@ -338,7 +338,7 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := w.git(r, nil)
+	g, err := w.git(t.Context(), r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

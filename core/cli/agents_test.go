@@ -52,6 +52,7 @@ func newAgents(t *testing.T) *fakeAgents {
 			json.NewEncoder(w).Encode(wire.AgentStatus{Schema: wire.SchemaAgent, State: state, Machine: r.Header.Get("Authorization")[len("Bearer "):]})
 		}
 	}
+	mux.HandleFunc("GET "+wire.PathIdentity, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") })
 	mux.HandleFunc("POST "+wire.PathStop, status("stopped"))
 	mux.HandleFunc("POST "+wire.PathUndrain, status("running"))
 	mux.HandleFunc("GET "+wire.PathSessions, func(w http.ResponseWriter, r *http.Request) {

@@ -47,7 +47,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 		Flags: append(append(command.JSONFlags(true),
 			&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal; includes -i"},
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
-			workspaceFlag(), dirFlag(),
+			forwardAgentFlag(), workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
 			&ufcli.StringFlag{Name: "env-file", Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
@@ -84,6 +84,8 @@ func checkExec(c *command.Call, many bool) error {
 		return fault.Usagef("-t and --detach exclude each other")
 	case c.Bool("i") && c.Bool("detach"):
 		return fault.Usagef("-i and --detach exclude each other")
+	case c.Bool("forward-agent") && c.Bool("detach"):
+		return fault.Usagef("-A and --detach exclude each other")
 	case many && c.Bool("t"):
 		return fault.Usagef("-t works with a single machine only")
 	case many && c.Bool("i"):
@@ -123,6 +125,7 @@ func execOn(ctx context.Context, behalf Behalf, o *fanout.One, t Target, a *agen
 	if req.ID = before.session; req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
+	req.Env = sessionEnv(t, req.Env)
 	if o.Bool("detach") {
 		return detached(ctx, behalf, a, req)
 	}
@@ -147,6 +150,11 @@ func execOn(ctx context.Context, behalf Behalf, o *fanout.One, t Target, a *agen
 				say(from, to)
 			}
 		}
+		stop, err := forwardAgent(within, o.Call, t, a, req.ID, req.Env)
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
 		id, exit, err := a.Run(within, req, at)
 		if cause := context.Cause(within); err != nil && errors.Is(cause, agentclient.ErrOutput) {
 			err = cause
@@ -278,18 +286,23 @@ func shellCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "shell", Group: groupReach, Args: "MACHINE", Summary: "open a login shell on a machine",
 		Help: "Type Enter ~ . to disconnect. The shell continues, and fleet attach returns to it. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
 		Min:  1, Max: 1, FailureExit: fault.ExecFailure,
-		Flags: []ufcli.Flag{workspaceFlag(), dirFlag()},
+		Flags: []ufcli.Flag{forwardAgentFlag(), workspaceFlag(), dirFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
 			terminal := command.IsTerminal(c.Stdin)
 			if err := checkPlace(c); err != nil {
 				return err
 			}
 			return with(ctx, c, reach, func(o *fanout.One, t Target, a *agentclient.Client) error {
-				req := wire.SessionRequest{ID: wire.NewSessionID(), Shell: true, Workspace: c.String("w"), Dir: c.String("dir")}
+				req := wire.SessionRequest{ID: wire.NewSessionID(), Shell: true, Env: sessionEnv(t, nil), Workspace: c.String("w"), Dir: c.String("dir")}
 				return attached(ctx, o, t, streams{session: &req.ID, input: true, pty: terminal, signals: true}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
 					if terminal {
 						req.PTY = &wire.PTY{Term: c.Getenv("TERM"), Rows: at.Size.Rows, Cols: at.Size.Cols}
 					}
+					stop, err := forwardAgent(ctx, c, t, a, req.ID, req.Env)
+					if err != nil {
+						return nil, err
+					}
+					defer stop()
 					_, exit, err := a.Run(ctx, req, at)
 					return exit, err
 				})
@@ -310,6 +323,7 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 		Flags: []ufcli.Flag{
 			&ufcli.Int64Flag{Name: "from", Usage: "start at output offset `N`; -1 shows only new output"},
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the session"},
+			forwardAgentFlag(),
 		},
 		Run: func(ctx context.Context, c *command.Call) error {
 			if err := checkSession(c.Arg(1)); err != nil {
@@ -327,6 +341,11 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 				running := s.State == wire.SessionRunning
 				input := running && (c.Bool("i") || command.IsTerminal(c.Stdin))
 				return attached(ctx, o, t, streams{session: &id, input: input, pty: running && s.PTY}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
+					stop, err := forwardAgent(ctx, c, t, a, id, map[string]string{})
+					if err != nil {
+						return nil, err
+					}
+					defer stop()
 					exit, _, err := a.Attach(ctx, id, c.Int64("from"), at)
 					return exit, err
 				})

@@ -120,7 +120,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	if err != nil {
 		return nil, err
 	}
-	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route,
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv),
 		hello: mux.Hello{Key: key, Host: l.Host, Plane: p.URL(), Machine: l.Machine, DataDir: l.DataDir, Runtime: l.Runtime,
 			Updates: c.String("updates"), Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
 }
@@ -140,12 +140,13 @@ func sayConfigured(c *command.Call, route *sshconfig.Chain) {
 
 // linked is the Target of a machine that has a link.
 type linked struct {
-	server *server
-	host   Host
-	m      fanout.Machine
-	hello  mux.Hello
-	route  *sshconfig.Chain
-	stderr *command.Text
+	server   *server
+	host     Host
+	m        fanout.Machine
+	hello    mux.Hello
+	route    *sshconfig.Chain
+	resolver sshconfig.Resolver
+	stderr   *command.Text
 
 	mu     sync.Mutex
 	ahead  net.Conn // a stream that was opened to get a token, and is not used yet

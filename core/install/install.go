@@ -277,6 +277,11 @@ func (r *run) credential(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+	more, err := r.keepLogin(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	note = strings.Trim(note+"; "+more, "; ")
 	if r.secret.Empty() {
 		return true, strings.TrimSuffix("the machine has a working credential; "+note, "; "), nil
 	}

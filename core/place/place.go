@@ -68,6 +68,8 @@ const (
 	OrderSignersFile = "order-signers" // the keys that can sign only orders
 	LogRequestFile   = "log-request"   // the last request for the log that agentd has answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
+	LoginFile        = "login.json"    // the variables, umask and limits for orders
+	RestartingFile   = "restarting"    // in the runtime directory; written when agentd exits in order to be started again
 	LatchFile        = "latch"
 	DrainFile        = "drain" // exists while the machine starts no new sessions
 	SessionsDir      = "sessions"

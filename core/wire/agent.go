@@ -128,8 +128,9 @@ type LastCheck struct {
 
 // TokenMint is the body of POST /v1/tokens on the mint socket.
 type TokenMint struct {
-	Workspace string  `json:"workspace,omitempty"`  // limits the token to a workspace
-	LifetimeS float64 `json:"lifetime_s,omitempty"` // 0: the agent's default
+	Workspace string    `json:"workspace,omitempty"`  // limits the token to a workspace
+	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0: the agent's default
+	Login     *SSHLogin `json:"login,omitempty"`      // work that is requested with the token starts with this login
 }
 
 // TokenMinted answers a TokenMint.

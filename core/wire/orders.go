@@ -93,7 +93,7 @@ const (
 // if the blocker has SeverityBlock (R38).
 func HoldsOrders(code string) bool {
 	switch code {
-	case CodeDraining, "disk_floor", "memory_floor", "clock_skew", "session_unusable":
+	case CodeDraining, "disk_floor", "memory_floor", "clock_skew", "session_unusable", "groups_changed":
 		return true
 	}
 	return false

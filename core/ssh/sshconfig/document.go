@@ -74,7 +74,7 @@ var supported = map[string]bool{
 	"userknownhostsfile": true, "globalknownhostsfile": true, "revokedhostkeys": true,
 	"kexalgorithms": true, "ciphers": true, "macs": true, "rekeylimit": true,
 	"proxyjump": true, "proxycommand": true, "addressfamily": true, "bindaddress": true, "connecttimeout": true,
-	"serveraliveinterval": true, "serveralivecountmax": true,
+	"serveraliveinterval": true, "serveralivecountmax": true, "sendenv": true, "setenv": true, "forwardagent": true,
 	"canonicaldomains": true, "canonicalizefallbacklocal": true, "canonicalizehostname": true, "canonicalizemaxdots": true,
 	"canonicalizepermittedcnames": true, "ignoreunknown": true, "tag": true,
 	// fleet never asks for a password and never draws a picture of a key, so these have

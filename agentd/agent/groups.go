@@ -1,0 +1,59 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// underSystemd reports whether systemd has started this process, in the given scope.
+func (a *Agent) underSystemd(scope string) bool {
+	return a.record.Manager == "systemd" && a.record.Scope == scope && a.Getenv("INVOCATION_ID") != ""
+}
+
+// AwaitsGroups reports whether this process is about to exit, because the account's groups have
+// changed and systemd starts a system service with the current ones. No work must begin until then. If
+// ask is false, AwaitsGroups asks the system only after /etc/group has changed.
+func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
+	if ask || a.groups.Outdated() {
+		before := a.groups.Change()
+		a.groups.Compare(ctx)
+		if !reflect.DeepEqual(before, a.groups.Change()) {
+			a.probes.Recheck()
+		}
+	}
+	if a.groups.Change() == nil || !a.underSystemd("system") {
+		return false
+	}
+	a.exiting.Do(func() {
+		a.Log.Info("the account's groups have changed; agentd exits, and systemd starts it again")
+		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600) // without the file, `agentd login` only does not wait
+		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
+	})
+	return true
+}
+
+// groupBlocker returns a blocker if this process has outdated groups that only a person can replace.
+func (a *Agent) groupBlocker() *wire.Blocker {
+	c := a.groups.Change()
+	if c == nil || a.underSystemd("system") {
+		return nil
+	}
+	ids := func(list []int) string { return strings.Trim(fmt.Sprint(list), "[]") }
+	b := &wire.Blocker{Code: "groups_changed", Severity: wire.SeverityWarn,
+		Detail: "the account has new groups that the agent and its sessions lack (group IDs: " + ids(c.Gained) + ")",
+		Remedy: "reboot the machine"}
+	if len(c.Lost) > 0 {
+		b.Severity, b.Detail = wire.SeverityBlock, "the agent and its sessions still have groups that the account has lost (group IDs: "+ids(c.Lost)+")"
+	}
+	if a.underSystemd("user") {
+		b.Remedy = fmt.Sprintf("restart all services and sessions of the account: sudo systemctl restart user@%d.service", a.Account.UID)
+	}
+	return b
+}

@@ -1,0 +1,25 @@
+package api
+
+import (
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// lendSSHAgent gives a session the client's ssh-agent until the client disconnects.
+func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
+	id := r.PathValue("id")
+	if !wire.IsSessionID(id) || !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeSSHAgent) {
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs a session ID and the header Upgrade: "+wire.UpgradeSSHAgent)
+	}
+	path := filepath.Join(s.Sessions.Run, id+".auth")
+	lender, leave, err := s.sshAgents.Open(path)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return switchProtocol(w, wire.UpgradeSSHAgent, wire.HeaderSSHAgent+": "+url.PathEscape(path)+"\r\n", lender.Serve)
+}

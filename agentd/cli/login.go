@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"time"
+
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// restartTimeout is how long `agentd login` waits for an agent that has announced its restart.
+const restartTimeout = 15 * time.Second
+
+func loginCommand() *command.Command {
+	return &command.Command{Name: "login", Summary: "print a token whose sessions get the environment of this login",
+		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
+which you run this command. fleet runs it once on each SSH connection.`,
+		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "store the environment for orders instead, as fleet install does"}},
+		Run: func(ctx context.Context, c *command.Call) error {
+			d, acct, err := dirs(ctx, c)
+			if err != nil {
+				return err
+			}
+			l := login.Read(ctx, acct.Home)
+			if c.Bool("keep") {
+				return login.Keep(d.Data, l)
+			}
+			for {
+				var minted wire.TokenMinted
+				err := newLocal(d.Runtime).call(ctx, "POST", wire.PathTokens, wire.TokenMint{Login: l}, &minted)
+				if err == nil {
+					_, err = c.Stdout.Println(minted.Token)
+					return err
+				}
+				if st, missing := os.Stat(filepath.Join(d.Runtime, place.RestartingFile)); missing != nil || time.Since(st.ModTime()).Abs() > restartTimeout {
+					return err
+				}
+				select {
+				case <-ctx.Done():
+					return ctx.Err()
+				case <-time.After(100 * time.Millisecond):
+				}
+			}
+		}}
+}

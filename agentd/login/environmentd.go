@@ -1,0 +1,68 @@
+package login
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/textfile"
+)
+
+// addEnvironmentD appends the variables of the *.conf files in dirs, in the order of their names. A
+// file hides one of the same name in an earlier directory. Like systemd, it skips a file that it cannot
+// read.
+func addEnvironmentD(env []string, dirs ...string) []string {
+	files := map[string]string{}
+	for _, dir := range dirs {
+		entries, _ := os.ReadDir(dir)
+		for _, e := range entries {
+			if strings.HasSuffix(e.Name(), ".conf") {
+				files[e.Name()] = filepath.Join(dir, e.Name())
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if text, err := textfile.ReadFile(files[name], maxEnv); err == nil {
+			env = addAssignments(env, string(text))
+		}
+	}
+	return env
+}
+
+// addAssignments appends the K=V lines of one file. A value can have quotes around it, and can use
+// $K, ${K}, ${K:-default} and ${K:+alternative}.
+func addAssignments(env []string, text string) []string {
+	room := maxEnv
+	for line := range strings.Lines(text) {
+		k, v, ok := strings.Cut(line, "=")
+		k, v = strings.TrimSpace(k), strings.TrimSpace(v)
+		if !ok || k == "" || strings.ContainsAny(k, "#; \t") || strings.ContainsRune(line, 0) {
+			continue
+		}
+		if n := len(v); n >= 2 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
+			v = v[1 : n-1]
+		}
+		if v = expand(v, env, &room); room < 0 {
+			break
+		}
+		env = append(env, k+"="+v)
+	}
+	return env
+}
+
+// expand replaces the variables in s, and subtracts the length of their values from room.
+func expand(s string, env []string, room *int) string {
+	return os.Expand(s, func(name string) string {
+		name, operation, _ := strings.Cut(name, ":")
+		v := lookup(env, name)
+		if strings.HasPrefix(operation, "-") && v == "" || strings.HasPrefix(operation, "+") && v != "" {
+			return expand(operation[1:], env, room)
+		}
+		if *room -= len(v); *room < 0 {
+			return ""
+		}
+		return v
+	})
+}

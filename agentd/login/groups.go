@@ -1,0 +1,88 @@
+package login
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+// Groups notices that the account's groups differ from those of this process. A process cannot change
+// its groups, so it keeps a group that the account has lost. Groups is safe for concurrent use.
+type Groups struct {
+	Account string
+	// Inherited means that this process has the groups of a service manager that can be much older.
+	// Otherwise a difference at the start is intended, as with SupplementaryGroups= or in a container.
+	Inherited bool
+
+	mu      sync.Mutex   // held during a comparison
+	atStart []int        // the account's groups at the first comparison
+	written atomic.Int64 // the modification time of groupFile at the last comparison
+	last    atomic.Pointer[GroupChange]
+}
+
+// GroupChange lists the IDs of the groups that the account has lost and gained.
+type GroupChange struct{ Lost, Gained []int }
+
+const groupFile = "/etc/group"
+
+func groupFileTime() int64 {
+	st, err := os.Stat(groupFile)
+	if err != nil {
+		return 0
+	}
+	return st.ModTime().UnixNano()
+}
+
+// Outdated reports whether /etc/group has changed since the last comparison. It is fast, but does not
+// see changes in a directory service.
+func (g *Groups) Outdated() bool { return g.written.Load() != groupFileTime() }
+
+// Change returns the result of the last comparison, or nil if the groups were the same.
+func (g *Groups) Change() *GroupChange { return g.last.Load() }
+
+// Compare asks the system for the account's groups. If it gets no answer, the last result stays.
+func (g *Groups) Compare(ctx context.Context) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	defer g.written.Store(groupFileTime())
+	own, err := os.Getgroups()
+	if err != nil || runtime.GOOS == "darwin" { // macOS looks up memberships at each access
+		return
+	}
+	var now []int
+	for _, word := range strings.Fields(output(context.WithoutCancel(ctx), "id", "-G", "--", g.Account)) {
+		id, err := strconv.Atoi(word)
+		if err != nil {
+			return
+		}
+		now = append(now, id)
+	}
+	if now != nil {
+		g.last.Store(g.difference(append(own, os.Getegid()), now))
+	}
+}
+
+// difference compares the groups of the process with those that the account has now.
+func (g *Groups) difference(own, now []int) *GroupChange {
+	if g.atStart == nil {
+		g.atStart = now
+	}
+	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
+	if !g.Inherited {
+		c.Lost, c.Gained = without(c.Lost, without(own, g.atStart)), without(c.Gained, g.atStart)
+	}
+	if len(c.Lost)+len(c.Gained) == 0 {
+		return nil
+	}
+	return &c
+}
+
+// without returns the sorted IDs that are in all but not in some.
+func without(all, some []int) []int {
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(id int) bool { return slices.Contains(some, id) })
+}

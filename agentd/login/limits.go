@@ -1,0 +1,79 @@
+package login
+
+import (
+	"context"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// resources is the number of resource limits on Linux. Other systems have fewer.
+	resources = 16
+	// askTimeout limits each program that this package runs.
+	askTimeout = 3 * time.Second
+)
+
+// Inherited returns the limits that a child of this process gets.
+func Inherited(ctx context.Context) (all []wire.Limit) {
+	for resource := range resources {
+		var l syscall.Rlimit
+		if syscall.Getrlimit(resource, &l) != nil {
+			continue
+		}
+		// The Go runtime raises this limit for its own process, and shows the original only to children.
+		if resource == syscall.RLIMIT_NOFILE {
+			if n, err := strconv.ParseUint(output(ctx, "/bin/sh", "-c", "ulimit -Sn"), 10, 64); err == nil {
+				l.Cur = n
+			}
+		}
+		all = append(all, wire.Limit{Resource: resource, Soft: l.Cur, Hard: l.Max})
+	}
+	return all
+}
+
+// output returns what a program prints, or "" if it fails.
+func output(ctx context.Context, program string, args ...string) string {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// Limits compares the limits of logins with those of this process. The zero value is ready to use.
+type Limits struct {
+	once sync.Once
+	own  []wire.Limit
+}
+
+// Changes returns the limits that a child must set to match the context's login. A process cannot
+// raise a hard limit, so no result exceeds the hard limit of this process.
+func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
+	l := of(ctx)
+	if l == nil {
+		return nil
+	}
+	c.once.Do(func() { c.own = Inherited(context.WithoutCancel(ctx)) })
+	for _, want := range l.Limits {
+		for _, own := range c.own {
+			if own.Resource != want.Resource {
+				continue
+			}
+			want.Hard = min(want.Hard, own.Hard)
+			if want.Soft = min(want.Soft, want.Hard); want != own {
+				changes = append(changes, want)
+			}
+		}
+	}
+	return changes
+}

@@ -1,0 +1,144 @@
+// Package login gives sessions what an SSH login of the account has: variables, umask and limits.
+//
+// agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH
+// connection is a real login. fleet runs `agentd login` once on each connection. That process reads
+// its own state (Read) and exchanges it for a token. Work that is requested with this token starts
+// with that state. Two persons who share an account therefore never get each other's variables.
+//
+// Orders have no connection. They get the login that `fleet install` has stored (Keep).
+//
+// The package does not know HTTP or how sessions start.
+package login
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// maxEnv limits the variables of a login, in bytes.
+const maxEnv = 128 << 10
+
+// ownVariables describe one connection or one shell, or agentd sets them for each session.
+var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
+	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
+	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
+
+// Read returns the login of this process, with the variables of environment.d(5) added.
+func Read(ctx context.Context, home string) *wire.SSHLogin {
+	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: Inherited(ctx)}
+	syscall.Umask(l.Umask)
+	for _, kv := range addEnvironmentD(os.Environ(), "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
+		if k, _, ok := strings.Cut(kv, "="); ok && k != "" && !slices.Contains(ownVariables, k) {
+			l.Env = append(l.Env, wire.Bytes(kv))
+		}
+	}
+	return l
+}
+
+// Check returns an error if no process can start with the login.
+func Check(l *wire.SSHLogin) error {
+	size := 0
+	for _, kv := range l.Env {
+		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
+			return errors.New("a variable of the login is not K=V")
+		}
+		size += len(kv)
+	}
+	switch {
+	case size > maxEnv:
+		return fmt.Errorf("the variables of the login have %d bytes (limit %d)", size, maxEnv)
+	case l.Umask&^0o777 != 0, len(l.Limits) > resources:
+		return errors.New("the umask or the limits of the login are invalid")
+	}
+	return nil
+}
+
+// Keep stores the login for orders in the data directory.
+func Keep(data string, l *wire.SSHLogin) error {
+	if err := Check(l); err != nil {
+		return err
+	}
+	b, err := json.Marshal(l)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(data, place.LoginFile), append(b, '\n'), 0o600)
+}
+
+// Kept returns the login that Keep has stored, or nil if there is none.
+func Kept(data string) (*wire.SSHLogin, error) {
+	b, err := durable.ReadPrivate(filepath.Join(data, place.LoginFile), 8*maxEnv)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var l wire.SSHLogin
+	if json.Unmarshal(b, &l) != nil || Check(&l) != nil {
+		return nil, fmt.Errorf("%s is damaged", place.LoginFile)
+	}
+	return &l, nil
+}
+
+type contextKey struct{}
+
+// With returns a context for work that starts with the login. l can be nil.
+func With(ctx context.Context, l *wire.SSHLogin) context.Context {
+	return context.WithValue(ctx, contextKey{}, l)
+}
+
+func of(ctx context.Context) *wire.SSHLogin {
+	l, _ := ctx.Value(contextKey{}).(*wire.SSHLogin)
+	return l
+}
+
+// Umask returns the umask of the context's login. Without a login, it returns the service's umask.
+func Umask(ctx context.Context, service int) int {
+	if l := of(ctx); l != nil {
+		return l.Umask
+	}
+	return service
+}
+
+// Environ appends the variables of the context's login to those of the service. The last value of a
+// variable counts. PATH also keeps the service's directories, so that no script loses a program.
+func Environ(ctx context.Context, service []string) []string {
+	l := of(ctx)
+	if l == nil {
+		return service
+	}
+	env := slices.Clone(service)
+	for _, kv := range l.Env {
+		env = append(env, string(kv))
+	}
+	path := filepath.SplitList(lookup(env, "PATH"))
+	for _, dir := range filepath.SplitList(lookup(service, "PATH")) {
+		if !slices.Contains(path, dir) {
+			path = append(path, dir)
+		}
+	}
+	return append(env, "PATH="+strings.Join(path, ":"))
+}
+
+// lookup returns the last value of a variable.
+func lookup(env []string, name string) string {
+	for _, kv := range slices.Backward(env) {
+		if v, ok := strings.CutPrefix(kv, name+"="); ok {
+			return v
+		}
+	}
+	return ""
+}

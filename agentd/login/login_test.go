@@ -1,0 +1,90 @@
+package login
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"syscall"
+	"testing"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestPathKeepsDirectoriesOfService(t *testing.T) {
+	ctx := With(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
+	if got := lookup(Environ(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
+		t.Errorf("PATH is %s", got)
+	}
+}
+
+func TestLimitsChangeOnlyWhereTheyCan(t *testing.T) {
+	var limits Limits
+	if got := limits.Changes(With(t.Context(), &wire.SSHLogin{Limits: Inherited(t.Context())})); got != nil {
+		t.Errorf("equal limits need the changes %v", got)
+	}
+	limits.own = []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 10, Hard: 20}}
+	got := limits.Changes(With(t.Context(), &wire.SSHLogin{Limits: []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 30, Hard: 40}, {Resource: 99}}}))
+	if want := []wire.Limit{{Resource: syscall.RLIMIT_NOFILE, Soft: 20, Hard: 20}}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestKeptLoginHasEveryByte(t *testing.T) {
+	dir, want := t.TempDir(), &wire.SSHLogin{Env: []wire.Bytes{"A=\xff\n"}, Umask: 0o27}
+	if got, err := Kept(dir); got != nil || err != nil {
+		t.Errorf("without a file: %v, %v", got, err)
+	}
+	if err := Keep(dir, want); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Kept(dir); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, %v", got, err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, place.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Kept(dir); err == nil {
+		t.Error("a damaged file is accepted")
+	}
+}
+
+func TestOnlyUnintendedGroupsAreReported(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		inherited         bool
+		own, atStart, now []int
+		want              string
+	}{
+		{"no change", true, []int{2, 1, 1}, []int{1, 2}, []int{1, 2}, "<nil>"},
+		{"an old user manager", true, []int{1, 2}, []int{1, 3}, []int{1, 3}, "&{[2] [3]}"},
+		{"a container with other groups", false, []int{1, 2}, []int{1, 3}, []int{1, 3}, "<nil>"},
+		{"a change in that container", false, []int{1, 2, 4}, []int{1, 3, 4}, []int{1, 3, 5}, "&{[4] [5]}"},
+	} {
+		g := Groups{Inherited: c.inherited}
+		g.difference(c.own, c.atStart)
+		if got := fmt.Sprint(g.difference(c.own, c.now)); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+const environmentD = "# A=comment\nB = \"$A b\"\nC=${NONE:-c}${A:+:$A}${NONE:+x}\nnonsense\n"
+
+func TestEnvironmentDExpandsVariables(t *testing.T) {
+	if got := strings.Join(addAssignments([]string{"A=a"}, environmentD), ","); got != "A=a,B=a b,C=c:a" {
+		t.Error(got)
+	}
+}
+
+func FuzzEnvironmentD(f *testing.F) {
+	f.Add(environmentD)
+	f.Add("A=a\n" + strings.Repeat("A=$A$A\n", 64))
+	f.Fuzz(func(t *testing.T, text string) {
+		if all := strings.Join(addAssignments(nil, text), ""); len(all) > len(text)+maxEnv || strings.ContainsRune(all, 0) {
+			t.Errorf("%d bytes of variables", len(all))
+		}
+	})
+}

@@ -1,0 +1,46 @@
+package shim
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// limitsArg makes agentd-shim set resource limits and then execute a command. The session host cannot
+// set them in its own process: they would apply to the stored output too, and a lower hard limit would
+// stay for the next session.
+const limitsArg = "--limits"
+
+// withLimits changes cmd so that its program starts with the limits.
+func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
+	if len(limits) == 0 {
+		return nil
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("cannot set the limits of the login: %w", err)
+	}
+	text, err := json.Marshal(limits)
+	cmd.Path, cmd.Args = self, append([]string{self, limitsArg, string(text), cmd.Path}, cmd.Args...)
+	return err
+}
+
+// execLimited runs in the process that withLimits has prepared. It returns only after an error.
+func execLimited(text, program string, argv []string) (exit int) {
+	var limits []wire.Limit
+	err := json.Unmarshal([]byte(text), &limits)
+	for _, l := range limits {
+		if err == nil {
+			err = os.NewSyscallError("setrlimit", syscall.Setrlimit(l.Resource, &syscall.Rlimit{Cur: l.Soft, Max: l.Hard}))
+		}
+	}
+	if err == nil {
+		err = syscall.Exec(program, argv, os.Environ())
+	}
+	fmt.Fprintf(os.Stderr, "cannot start %s: %v\n", program, err)
+	return startFailure(err).Code
+}

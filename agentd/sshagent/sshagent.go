@@ -1,0 +1,163 @@
+// Package sshagent lets sessions use the ssh-agent of a person who is attached.
+//
+// A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same,
+// so SSH_AUTH_SOCK works again after a reconnect. If several clients lend one, the newest answers,
+// because the connection of an older one can be lost without notice.
+//
+// The package does not know HTTP or what the requests mean.
+package sshagent
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// answerTimeout limits one request. A person possibly has to confirm it or touch a key.
+	answerTimeout = 2 * time.Minute
+	// maxPrograms limits the open connections to one socket.
+	maxPrograms = 256
+)
+
+// Sockets holds the sockets of all sessions. The zero value is ready to use.
+type Sockets struct {
+	mu     sync.Mutex
+	byPath map[string]*listener
+}
+
+type listener struct {
+	*net.UnixListener
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	lenders []*Lender // the newest is last; Sockets.mu guards the list
+}
+
+// Lender is a client that lends its ssh-agent.
+type Lender struct {
+	requests chan request
+	gone     chan struct{}
+}
+
+type request struct {
+	message []byte
+	answer  chan []byte
+}
+
+// Open makes sure that the socket exists, and adds a lender. The caller must call leave() when the
+// client has gone.
+func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.byPath[path]
+	if l == nil {
+		l = &listener{}
+		if l.UnixListener, err = socket.ListenPrivate(path); err != nil {
+			return nil, nil, err
+		}
+		if s.byPath == nil {
+			s.byPath = map[string]*listener{}
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		s.byPath[path], l.cancel = l, cancel
+		l.wg.Go(func() { s.accept(ctx, l) })
+	}
+	lender := &Lender{requests: make(chan request), gone: make(chan struct{})}
+	l.lenders = append(l.lenders, lender)
+	return lender, func() {
+		close(lender.gone)
+		if s.remove(path, lender) {
+			l.wg.Wait()
+		}
+	}, nil
+}
+
+// remove removes a lender. After the last one, it closes the socket and returns true.
+func (s *Sockets) remove(path string, lender *Lender) (last bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.byPath[path]
+	if l.lenders = slices.DeleteFunc(l.lenders, func(x *Lender) bool { return x == lender }); len(l.lenders) > 0 {
+		return false
+	}
+	delete(s.byPath, path)
+	l.cancel()
+	l.Close()
+	return true
+}
+
+func (s *Sockets) accept(ctx context.Context, l *listener) {
+	slots := make(chan struct{}, maxPrograms)
+	for {
+		slots <- struct{}{}
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		l.wg.Go(func() {
+			defer func() { c.Close(); <-slots }()
+			defer context.AfterFunc(ctx, func() { c.Close() })()
+			for {
+				m, err := wire.ReadSSHAgentMessage(c)
+				if err != nil {
+					return
+				}
+				c.Write(s.ask(l, m)) // after an error, the next read fails
+			}
+		})
+	}
+}
+
+// ask returns the answer of the newest lender.
+func (s *Sockets) ask(l *listener, message []byte) []byte {
+	s.mu.Lock()
+	lenders := slices.Clone(l.lenders)
+	s.mu.Unlock()
+	for _, lender := range slices.Backward(lenders) {
+		r := request{message, make(chan []byte, 1)}
+		select {
+		case lender.requests <- r:
+			if answer := <-r.answer; answer != nil {
+				return answer
+			}
+		case <-lender.gone:
+		}
+	}
+	return []byte(wire.SSHAgentFailure)
+}
+
+// Serve passes requests to the client until its connection ends, and then closes the connection.
+func (l *Lender) Serve(client net.Conn) {
+	answers := make(chan []byte)
+	go func() { // this goroutine ends when the connection is closed
+		defer close(answers)
+		for {
+			m, err := wire.ReadSSHAgentMessage(client)
+			if err != nil {
+				return
+			}
+			answers <- m
+		}
+	}()
+	defer func() {
+		client.Close()
+		for range answers {
+		}
+	}()
+	for {
+		select {
+		case <-answers: // the client has gone, or has answered without a request
+			return
+		case r := <-l.requests:
+			client.SetDeadline(time.Now().Add(answerTimeout))
+			client.Write(r.message) // after an error, the read fails too
+			r.answer <- <-answers
+			client.SetDeadline(time.Time{})
+		}
+	}
+}

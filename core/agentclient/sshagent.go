@@ -1,0 +1,109 @@
+package agentclient
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// These are the types of the requests that a machine can send to the person's ssh-agent. Other requests
+// could remove keys, or load a library on the person's computer. A key with a destination constraint
+// signs nothing for a machine, because the ssh-agent never gets the request that names a destination.
+const (
+	sshAgentList = 11
+	sshAgentSign = 13
+)
+
+// sshAgentTimeout limits one request. The person possibly has to confirm it or touch a key.
+const sshAgentTimeout = 2 * time.Minute
+
+// ErrNoForwarding means that agentd is too old to forward an ssh-agent.
+var ErrNoForwarding = errors.New("the machine's agent is too old to forward an ssh-agent")
+
+// LendSSHAgent lets a session use the ssh-agent at the local socket until stop() is called. It returns
+// the value of SSH_AUTH_SOCK for the session, which need not exist yet. It reconnects if the connection
+// is lost.
+func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remote string, stop func(), err error) {
+	open := func(ctx context.Context) (*http.Response, error) {
+		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, wire.UpgradeSSHAgent)
+	}
+	resp, err := open(ctx)
+	if isMissing(err) {
+		err = ErrNoForwarding
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	remote, _ = url.PathUnescape(resp.Header.Get(wire.HeaderSSHAgent))
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		answerRequests(ctx, resp.Body, local)
+		p := persistent{begun: true}
+		p.run(ctx, func() (bool, error) { // the session's own stream reports a lost connection
+			resp, err := open(ctx)
+			if err != nil {
+				return false, err
+			}
+			p.connected()
+			return false, answerRequests(ctx, resp.Body, local)
+		})
+	}()
+	return remote, func() { cancel(); <-ended }, nil
+}
+
+// answerRequests answers the machine's requests until the stream or the context ends.
+func answerRequests(ctx context.Context, stream io.ReadCloser, local string) error {
+	machine, ok := stream.(io.ReadWriter)
+	defer stream.Close()
+	if !ok {
+		return errors.New("the agent did not upgrade the connection")
+	}
+	failed := make(chan error, 1)
+	go func() { // this goroutine ends with the stream; closing an SSH channel ends a read only after a round trip
+		for {
+			m, err := wire.ReadSSHAgentMessage(machine)
+			if err == nil {
+				_, err = machine.Write(askSSHAgent(ctx, local, m))
+			}
+			if err != nil {
+				failed <- err
+				return
+			}
+		}
+	}()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// askSSHAgent returns the answer of the local ssh-agent, or a refusal.
+func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
+	refusal := []byte(wire.SSHAgentFailure)
+	if kind := request[4]; kind != sshAgentList && kind != sshAgentSign {
+		return refusal
+	}
+	ctx, cancel := context.WithTimeout(ctx, sshAgentTimeout)
+	defer cancel()
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", local)
+	if err != nil {
+		return refusal
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	conn.Write(request) // after an error, the read fails too
+	answer, err := wire.ReadSSHAgentMessage(conn)
+	if err != nil {
+		return refusal
+	}
+	return answer
+}

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+func forwardAgentFlag() ufcli.Flag {
+	return &ufcli.BoolFlag{Name: "forward-agent", Aliases: []string{"A"},
+		Usage: "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)"}
+}
+
+// sshOptions returns what the SSH configuration says about sessions on a machine.
+func sshOptions(t Target) sshconfig.Session {
+	if l, ok := t.(*linked); ok {
+		return l.resolver.Session(l.route.Target)
+	}
+	return sshconfig.Session{Env: map[string]string{}}
+}
+
+// sessionEnv returns a new map with the variables of the SSH configuration and those of the command
+// line, which take precedence.
+func sessionEnv(t Target, given map[string]string) map[string]string {
+	env := sshOptions(t).Env
+	maps.Copy(env, given)
+	return env
+}
+
+// forwardAgent lends the person's ssh-agent to a session, if -A or the SSH configuration asks for it,
+// and adds SSH_AUTH_SOCK to env. Only -A makes it an error that there is nothing to forward. The caller
+// must call stop() when it leaves the session.
+func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient.Client, session string, env map[string]string) (stop func(), err error) {
+	options, asked := sshOptions(t), c.Bool("forward-agent")
+	switch {
+	case asked && options.Agent == "":
+		return nil, fault.Usagef("-A needs an ssh-agent, but SSH_AUTH_SOCK and IdentityAgent name none").WithHint(`eval "$(ssh-agent)" && ssh-add`)
+	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
+		return func() {}, nil
+	}
+	remote, stop, err := a.LendSSHAgent(ctx, session, c.File(options.Agent))
+	if errors.Is(err, agentclient.ErrNoForwarding) {
+		if !asked {
+			return func() {}, nil
+		}
+		return nil, fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(t.Name()))
+	}
+	if _, given := env["SSH_AUTH_SOCK"]; !given {
+		env["SSH_AUTH_SOCK"] = remote
+	}
+	return stop, err
+}

@@ -1,0 +1,29 @@
+package ssh
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+)
+
+// LoginToken returns an API token whose sessions get the variables, the umask and the limits of this
+// SSH login. The token is empty if agentd is too old for that.
+func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
+	r, err := a.conn.Run(ctx, Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
+		Body: `[ -x "$1/current/agentd" ] || exit 2
+exec "$1/current/agentd" login --data "$1" --runtime "$2"`})
+	if err != nil || r.Exit == fault.Usage {
+		return secret.Text{}, err
+	}
+	if r.Exit != 0 {
+		return secret.Text{}, r.Err()
+	}
+	words := strings.Fields(string(r.Stdout))
+	if len(words) != 1 || !strings.HasPrefix(words[0], "fa_") {
+		return secret.Text{}, errors.New("agentd login printed no token")
+	}
+	return secret.Of(words[0]), nil
+}

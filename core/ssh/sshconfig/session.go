@@ -1,0 +1,40 @@
+package sshconfig
+
+import (
+	"path"
+	"strings"
+)
+
+// Session holds the options that apply to one command and not to its connection.
+type Session struct {
+	Env     map[string]string // the variables of SendEnv and SetEnv
+	Agent   string            // the socket of the ssh-agent that can be forwarded, or ""
+	Forward bool              // ForwardAgent is on
+}
+
+// Session returns the options of a host for a command of the person.
+func (r Resolver) Session(c *Config) Session {
+	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
+	for _, pattern := range c.dump.all("sendenv") {
+		for _, kv := range r.environ() {
+			k, v, _ := strings.Cut(kv, "=")
+			if ok, _ := path.Match(pattern, k); ok && k != "" {
+				s.Env[k] = v
+			}
+		}
+	}
+	for _, kv := range c.dump.all("setenv") {
+		if k, v, ok := strings.Cut(kv, "="); ok && k != "" {
+			s.Env[k] = v
+		}
+	}
+	switch forward := c.dump.one("forwardagent"); forward {
+	case "", "no", "false":
+	case "yes", "true":
+		s.Forward = true
+	default: // a path or $VARIABLE; if it cannot be expanded, nothing is forwarded
+		s.Agent, _ = c.expander.agent(forward, c.expands)
+		s.Forward = true
+	}
+	return s
+}

@@ -1,0 +1,27 @@
+package wire
+
+// SSHLogin is what a process of a person's SSH connection has inherited on the machine. The sessions
+// of that connection start with the same values.
+type SSHLogin struct {
+	Env    []Bytes `json:"env"` // K=V
+	Umask  int     `json:"umask"`
+	Limits []Limit `json:"limits,omitempty"`
+}
+
+// Limit is a resource limit of getrlimit(2), with the numbers of the machine's system.
+type Limit struct {
+	Resource int    `json:"resource"`
+	Soft     uint64 `json:"soft"`
+	Hard     uint64 `json:"hard"`
+}
+
+const (
+	// PathSSHAgent follows the path of a session. A GET request with UpgradeSSHAgent lends the client's
+	// ssh-agent to the session, which need not exist yet.
+	PathSSHAgent = "/ssh-agent"
+	// UpgradeSSHAgent is the protocol after the HTTP Upgrade. agentd sends requests of the ssh-agent
+	// protocol, one at a time, and the client answers each.
+	UpgradeSSHAgent = "fleet-ssh-agent/1"
+	// HeaderSSHAgent is the response header with the session's value of SSH_AUTH_SOCK, URL-escaped.
+	HeaderSSHAgent = "Fleet-SSH-Agent"
+)
