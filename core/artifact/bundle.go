@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 )
 
 // Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
@@ -80,7 +80,7 @@ func shellWord(s string) string {
 
 // OpenBundle reads the artifact in a bundle, and verifies its signature and the hash of its archive.
 func OpenBundle(path string, signers Signers) (*Artifact, error) {
-	f, err := os.Open(path)
+	f, err := textfile.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the bundle: %w", err)
 	}

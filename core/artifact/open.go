@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 )
 
 // Artifact is an artifact whose signature and archive were verified.
@@ -126,7 +127,7 @@ func refusal(path, format string, args ...any) *fault.Error {
 
 // ReadFile reads a file of at most limit bytes.
 func ReadFile(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := textfile.Open(path)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ const (
 
 // callerToken reads the token for the port from standard input.
 func callerToken(c *command.Call) (secret.Digest, error) {
-	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Stdin), maxCallerToken+2)).ReadBytes('\n')
+	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Input()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return secret.Digest{}, fault.Usagef("cannot read the token: %s", err)

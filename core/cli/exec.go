@@ -239,9 +239,9 @@ const maxEnvFile = 1 << 20
 // readEnv adds the variables in a file, or on standard input, to env.
 func readEnv(c *command.Call, name string, env map[string]string) error {
 	if name == "-" {
-		return parseEnv(c.Stdin, "standard input", env)
+		return parseEnv(c.Input(), "standard input", env)
 	}
-	f, err := os.Open(c.File(name))
+	f, err := textfile.Open(c.File(name))
 	if err != nil {
 		return fmt.Errorf("cannot read variables: %w", err)
 	}

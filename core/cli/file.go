@@ -211,7 +211,7 @@ func fileCat(ctx context.Context, c *command.Call, _ fanout.Machine, a *agentcli
 }
 
 func fileWrite(ctx context.Context, c *command.Call, _ fanout.Machine, a *agentclient.Client, path string) error {
-	i, err := a.Write(ctx, path, agentclient.Put{Mode: c.String("mode"), OnConflict: c.String("on-conflict"), Match: c.String("if-match")}, c.Stdin)
+	i, err := a.Write(ctx, path, agentclient.Put{Mode: c.String("mode"), OnConflict: c.String("on-conflict"), Match: c.String("if-match")}, c.Input())
 	return c.Show(i, err, nil)
 }
 

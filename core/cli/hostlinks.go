@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -129,9 +128,9 @@ func hostExport(_ context.Context, c *command.Call) error {
 const maxImport = 64 << 20
 
 func hostImport(ctx context.Context, c *command.Call) error {
-	in := c.Stdin
+	in := c.Input()
 	if name := c.Arg(0); name != "" && name != "-" {
-		f, err := os.Open(name)
+		f, err := textfile.Open(name)
 		if err != nil {
 			return fmt.Errorf("cannot read links: %w", err)
 		}

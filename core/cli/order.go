@@ -125,7 +125,7 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 		}
 	}
 	if req.Stdin {
-		if o.Input, err = io.ReadAll(io.LimitReader(c.Stdin, wire.MaxOrderInput+1)); err != nil {
+		if o.Input, err = io.ReadAll(io.LimitReader(c.Input(), wire.MaxOrderInput+1)); err != nil {
 			return nil, fmt.Errorf("cannot read standard input: %w", err)
 		}
 		if len(o.Input) > wire.MaxOrderInput {

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -252,9 +251,9 @@ func personKeyAdd(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	in := c.Stdin
+	in := c.Input()
 	if file := c.Arg(1); file != "-" {
-		f, err := os.Open(file)
+		f, err := textfile.Open(file)
 		if err != nil {
 			return fmt.Errorf("cannot read the public key: %w", err)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -149,9 +148,9 @@ func script(c *command.Call, flag string) (string, error) {
 	if name == "" {
 		return "", nil
 	}
-	r := c.Stdin
+	r := c.Input()
 	if name != "-" || flag != "prepare" {
-		f, err := os.Open(name)
+		f, err := textfile.Open(name)
 		if err != nil {
 			return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
 		}

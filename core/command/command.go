@@ -20,6 +20,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -241,6 +242,9 @@ func TerminalWidth(stream any) int {
 	}
 	return 0
 }
+
+// Input returns standard input as a reader that an interrupt ends.
+func (c *Call) Input() io.Reader { return textfile.Until(c.Context.Context, c.Stdin) }
 
 // Interactive reports whether the command can prompt.
 func (c *Call) Interactive() bool {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"time"
 
@@ -46,7 +45,7 @@ func checkRevoked(c *sshconfig.Config, key ssh.PublicKey) error {
 // revoked reports whether a file revokes the key. For a certificate, it also checks the
 // authority's key.
 func revoked(file string, key ssh.PublicKey) (bool, error) {
-	f, err := os.Open(file)
+	f, err := textfile.Open(file)
 	if err != nil {
 		return false, err
 	}

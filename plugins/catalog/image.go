@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // maxPlugin is the largest plugin file in bytes.
@@ -29,7 +30,7 @@ func (i *image) close() {
 // file that nobody can change. On other systems, it is a file in the private
 // directory dir.
 func newImage(path, dir string) (*image, error) {
-	src, err := os.Open(path)
+	src, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -76,7 +77,7 @@ func runArtifactBuild(ctx context.Context, b Build, c *command.Call) error {
 	defer os.RemoveAll(tmp)
 	files := map[string][]byte{}
 	take := func(path string) error {
-		content, err := os.ReadFile(path)
+		content, err := artifact.ReadFile(path, math.MaxInt32)
 		if err != nil {
 			return fmt.Errorf("cannot pack artifact: %w", err)
 		}

@@ -30,7 +30,7 @@ func signStatementCommand(b Build) *command.Command {
 		Name: "sign-statement", Summary: "sign a statement about the plane on standard input", Hidden: true,
 		Flags: []cli.Flag{&cli.StringFlag{Name: "key", Usage: "private key `FILE`, or the public half of a key that the ssh-agent holds"}},
 		Run: func(ctx context.Context, c *command.Call) error {
-			text, err := io.ReadAll(io.LimitReader(c.Stdin, wire.MaxStatement+1))
+			text, err := io.ReadAll(io.LimitReader(c.Input(), wire.MaxStatement+1))
 			if err != nil {
 				return err
 			}

@@ -97,7 +97,7 @@ func signersToAdd(c *command.Call) ([]byte, error) {
 	var b []byte
 	var err error
 	if file == "-" {
-		b, err = io.ReadAll(io.LimitReader(c.Stdin, maxSigners+1))
+		b, err = io.ReadAll(io.LimitReader(c.Input(), maxSigners+1))
 	} else {
 		b, err = artifact.ReadFile(file, maxSigners)
 	}

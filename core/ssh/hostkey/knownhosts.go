@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -63,7 +62,7 @@ func ReadKnownHosts(files []string, name string) ([]Line, error) {
 
 func readKnownHosts(file, name string) ([]Line, error) {
 	withoutPort, _, _ := net.SplitHostPort(name) // "" if name has no port
-	f, err := os.Open(file)
+	f, err := textfile.Open(file)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	}

@@ -1,0 +1,76 @@
+package textfile
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+// Open opens a file that a person has named. The file can be a FIFO or a terminal, which can block
+// forever. Until such a file is closed, SIGINT and SIGTERM therefore end each wait for it with
+// context.Canceled.
+func Open(path string) (io.ReadCloser, error) {
+	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
+		return os.Open(path)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	f, err := await(ctx, func() (*os.File, error) { return os.Open(path) })
+	if err != nil {
+		stop()
+		return nil, err
+	}
+	return stream{Until(ctx, f), f, stop}, nil
+}
+
+type stream struct {
+	io.Reader
+	file *os.File
+	stop func()
+}
+
+func (s stream) Close() error {
+	s.stop()
+	return s.file.Close()
+}
+
+// Until returns a reader that stops waiting for r when the context ends. The bytes of a read that is
+// pending then are lost.
+func Until(ctx context.Context, r io.Reader) io.Reader { return &until{ctx: ctx, r: r} }
+
+type until struct {
+	ctx context.Context
+	r   io.Reader
+	buf []byte // an abandoned read must not write to the caller's buffer
+}
+
+func (u *until) Read(p []byte) (int, error) {
+	if len(u.buf) < len(p) {
+		u.buf = make([]byte, len(p))
+	}
+	buf := u.buf[:len(p)]
+	n, err := await(u.ctx, func() (int, error) { return u.r.Read(buf) })
+	return copy(p, buf[:n]), err
+}
+
+// await returns the result of a call that nothing can interrupt, or the error of the context. In the
+// second case, the call continues until the process ends.
+func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error) {
+	if ctx.Err() != nil {
+		return none, ctx.Err()
+	}
+	var result T
+	failed := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = call()
+		failed <- err
+	}()
+	select {
+	case err := <-failed:
+		return result, err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+}
