@@ -130,6 +130,7 @@ type action struct {
 	kind   string // actionStop, actionStart or actionRestart
 	reason string
 	trial  Trial
+	signal bool // a signal asks for the stop, so the process must exit
 }
 
 const (
@@ -209,6 +210,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		case <-recheck.C:
 			a.capacity.Soon()
 			a.probes.Recheck()
+			latch.Stop(a.Dirs).Persist()
+			latch.Drain(a.Dirs).Persist()
 			a.stopIfLatched()
 			a.sessions.SweepSoon()
 			continue
@@ -217,7 +220,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Reload()
 				continue
 			}
-			next = action{kind: actionStop, reason: a.reason()}
+			next = action{kind: actionStop, reason: a.reason(), signal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
 		case next = <-a.actions:
 		}
@@ -232,7 +235,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.pauseOrders()
 			checks.stop(a.Log, next.reason)
 			checks = nil
-			if next.reason == wire.ReasonPerson && a.record.StayWhenStopped {
+			if next.reason == wire.ReasonPerson && !next.signal && a.staysWhenStopped() {
 				a.Log.Info("stopped; the process keeps running and sends nothing, because the service manager would start it again")
 				continue
 			}
@@ -318,11 +321,11 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist)) // if the file cannot be examined, assume that it exists
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if the file cannot be examined, assume that it exists
 	// Some service managers do not check the latch, and start agentd although a person has stopped
 	// it. In that case, agentd begins in the stopped state. With any other service manager, the
 	// latch is new, and stopIfLatched stops agentd.
-	a.latched.Store(a.record.StayWhenStopped && latch.Present(a.Dirs.Data))
+	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}

@@ -207,7 +207,7 @@ func (a *Agent) Stop(reason string) error {
 		a.mu.Unlock()
 		return nil
 	}
-	if err := latch.Set(a.Dirs.Data); err != nil {
+	if err := latch.Stop(a.Dirs).Set(); err != nil {
 		return err
 	}
 	a.stopIfLatched()
@@ -216,7 +216,7 @@ func (a *Agent) Stop(reason string) error {
 
 // stopIfLatched stops the agent if the latch exists.
 func (a *Agent) stopIfLatched() {
-	if latch.Present(a.Dirs.Data) && !a.latched.Swap(true) {
+	if latch.Stop(a.Dirs).Present() && !a.latched.Swap(true) {
 		a.Log.Info("a person stopped this agent")
 		a.send(action{kind: actionStop, reason: wire.ReasonPerson})
 	}
@@ -249,7 +249,7 @@ func (a *Agent) reason() string {
 	if reason := a.announced(); reason != "" {
 		return reason
 	}
-	if latch.Present(a.Dirs.Data) { // `agentd stop` creates the latch before the service manager sends the signal
+	if latch.Stop(a.Dirs).Present() { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
 	}
 	return wire.ReasonSignal
@@ -257,7 +257,7 @@ func (a *Agent) reason() string {
 
 // Start removes the latch and starts the checks again.
 func (a *Agent) Start() error {
-	if err := latch.Clear(a.Dirs.Data); err != nil {
+	if err := latch.Stop(a.Dirs).Clear(); err != nil {
 		return err
 	}
 	a.send(action{kind: actionStart})
@@ -303,14 +303,11 @@ func (a *Agent) send(next action) {
 // Drain(true) makes this machine refuse new sessions. Drain(false) makes it accept them again. The
 // setting survives a restart.
 func (a *Agent) Drain(on bool) error {
-	path := filepath.Join(a.Dirs.Data, place.DrainFile)
-	var err error
+	change := latch.Drain(a.Dirs).Clear
 	if on {
-		err = durable.WriteFile(path, []byte("draining\n"), 0o600)
-	} else {
-		err = durable.Remove(path)
+		change = latch.Drain(a.Dirs).Set
 	}
-	if err != nil {
+	if err := change(); err != nil {
 		return err
 	}
 	if a.draining.Swap(on) != on {
@@ -338,4 +335,9 @@ func (a *Agent) Reload() {
 	if l := a.loop.Load(); l != nil {
 		l.Reload()
 	}
+}
+
+// staysWhenStopped reports whether the service manager would start a stopped agentd again at once.
+func (a *Agent) staysWhenStopped() bool {
+	return a.record.StayWhenStopped || latch.Stop(a.Dirs).Temporary()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -191,10 +190,10 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 // statusFromDisk returns the status of an agent that is not running.
 func statusFromDisk(d place.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
-	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: latch.Present(d.Data), Machine: st.Machine,
+	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: latch.Stop(d).Present(), Machine: st.Machine,
 		Version: version, Plane: st.Plane, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, Socket: filepath.Join(d.Runtime, place.AgentSocket)}
-	if _, err := os.Lstat(filepath.Join(d.Data, place.DrainFile)); err == nil {
+	if latch.Drain(d).Present() {
 		s.Draining = true
 	}
 	switch {

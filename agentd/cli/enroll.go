@@ -446,7 +446,7 @@ func (e *enrolling) startService(ctx context.Context) error {
 		e.Notef("%s", w)
 	}
 	e.doc.Manager = reg.Manager
-	if reg.Stopped || latch.Present(e.dirs.Data) {
+	if reg.Stopped || latch.Stop(e.dirs).Present() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed, but not started, because a person stopped it").
 			WithHint("%s start", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
 	}

@@ -49,7 +49,7 @@ func run(ctx context.Context, c *command.Call, version string) error {
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 	}
 	rec, _ := installation.ReadService(d.Data)
-	if latch.Present(d.Data) && (rec == nil || !rec.StayWhenStopped) {
+	if l := latch.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a person stopped this agent; `agentd start` starts it again")
 		return nil
 	}

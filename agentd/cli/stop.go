@@ -39,7 +39,7 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
-	if err := latch.Set(d.Data); err != nil {
+	if err := latch.Stop(d).Set(); err != nil {
 		return err
 	}
 	var s wire.AgentStatus
@@ -50,7 +50,7 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	// An agent that has just started possibly does not answer requests yet. It will find the latch
 	// and exit, so wait for that in any case.
 	rec, _ := installation.ReadService(d.Data)
-	if (rec == nil || !rec.StayWhenStopped) && !awaitEnd(ctx, d.Data, endWait) {
+	if (rec == nil || !rec.StayWhenStopped) && !latch.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent will stay stopped, but the process has not exited yet")
 	}
 	return status(ctx, c, d, version)
@@ -98,12 +98,12 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, version string) e
 	var err error
 	mint := newLocal(d.Runtime)
 	if c.Bool("unless-stopped") {
-		if latch.Present(d.Data) {
+		if latch.Stop(d).Present() {
 			return errStopped()
 		}
 		err = mint.call(ctx, "GET", wire.PathStatus, nil, nil)
 	} else {
-		if err := latch.Clear(d.Data); err != nil {
+		if err := latch.Stop(d).Clear(); err != nil {
 			return err
 		}
 		err = mint.call(ctx, "POST", wire.PathStart, nil, nil)
@@ -153,7 +153,7 @@ func startService(ctx context.Context, d place.Dirs) error {
 // agent.
 func awaitAnswer(ctx context.Context, d place.Dirs, mint *local) error {
 	for deadline := time.Now().Add(startWait); ; {
-		if latch.Present(d.Data) {
+		if latch.Stop(d).Present() {
 			return errStopped()
 		}
 		err := mint.call(ctx, "GET", wire.PathStatus, nil, nil)

@@ -1,9 +1,11 @@
-// Package latch manages the file that records an explicit stop (R29). The latch
-// survives reboot, login, install, update and rollback. Only an explicit start
-// removes it. The unit of the service checks the same file, so that the service
-// manager does not start agentd again.
+// Package latch manages the files that record an explicit stop (R29) and a drain. Both survive reboot,
+// login, install, update and rollback. Only a person removes them. The unit of the service checks the
+// file of a stop, so that the service manager does not start agentd again.
 //
-// The package does not know how agentd reacts to the latch.
+// People stop and drain machines whose disk is full or read-only. Such a latch is kept in the runtime
+// directory, where it lasts until a reboot. Persist moves it when the disk works again.
+//
+// The package does not know how agentd reacts to a latch.
 package latch
 
 import (
@@ -12,36 +14,73 @@ import (
 	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/place"
 )
 
-// Set creates the latch. It is durable when Set returns.
-func Set(data string) error {
-	line := "stopped by a person at " + time.Now().UTC().Format(time.RFC3339) + "\n"
-	if err := durable.WriteFile(filepath.Join(data, place.LatchFile), []byte(line), 0o600); err != nil {
-		// A full disk must not prevent a stop. An empty file needs no disk block.
-		f, err2 := os.OpenFile(filepath.Join(data, place.LatchFile), os.O_CREATE|os.O_WRONLY, 0o600)
-		if err2 != nil {
-			return fmt.Errorf("cannot create the latch: %w", err)
+// Latch is a setting that is on while one of its two files exists.
+type Latch struct{ lasting, temporary, word string }
+
+// Stop returns the latch that keeps the agent stopped.
+func Stop(d place.Dirs) Latch { return at(d, place.LatchFile, "stopped") }
+
+// Drain returns the latch that keeps the agent from starting sessions.
+func Drain(d place.Dirs) Latch { return at(d, place.DrainFile, "drained") }
+
+func at(d place.Dirs, name, word string) Latch {
+	return Latch{filepath.Join(d.Data, name), filepath.Join(d.Runtime, name), word}
+}
+
+// Set turns the latch on.
+func (l Latch) Set() error {
+	if err := l.write(l.lasting); err != nil && !exists(l.lasting) && l.write(l.temporary) != nil {
+		return fmt.Errorf("cannot record that the agent is %s: %w", l.word, err)
+	}
+	return nil
+}
+
+func (l Latch) write(path string) error {
+	err := durable.WriteFile(path, []byte(l.word+" by a person at "+time.Now().UTC().Format(time.RFC3339)+"\n"), 0o600)
+	if err != nil && os.WriteFile(path, nil, 0o600) == nil { // an empty file needs no disk block
+		durable.SyncDir(filepath.Dir(path))
+		return nil
+	}
+	return err
+}
+
+// Clear turns the latch off.
+func (l Latch) Clear() error {
+	for _, path := range []string{l.temporary, l.lasting} { // in this order, which Persist relies on
+		if err := durable.Remove(path); err != nil && exists(path) {
+			return fmt.Errorf("cannot record that the agent is no longer %s: %w", l.word, err)
 		}
-		f.Close()
-		durable.SyncDir(data)
 	}
 	return nil
 }
 
-// Clear removes the latch.
-func Clear(data string) error {
-	if err := durable.Remove(filepath.Join(data, place.LatchFile)); err != nil {
-		return fmt.Errorf("cannot remove the latch: %w", err)
-	}
-	return nil
+// Present reports whether the latch is on. If the directories cannot be read, it returns false,
+// because nothing shows that a person has set it.
+func (l Latch) Present() bool { return l.inRuntime() || exists(l.lasting) }
+
+// Temporary reports whether the latch is on, but ends with a reboot. The service manager does not see
+// such a latch.
+func (l Latch) Temporary() bool { return l.inRuntime() && !exists(l.lasting) }
+
+// inRuntime ignores a file of another account, because the runtime directory can be below /tmp.
+func (l Latch) inRuntime() bool {
+	_, err := durable.ReadPrivate(l.temporary, 256)
+	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil
 }
 
-// Present reports whether the latch exists. If the directory cannot be read, it returns false,
-// because nothing shows that a person stopped the agent.
-func Present(data string) bool {
-	_, err := os.Lstat(filepath.Join(data, place.LatchFile))
+// Persist moves a temporary latch to the data directory, if that can be written again.
+func (l Latch) Persist() {
+	if l.Temporary() && l.write(l.lasting) == nil && os.IsNotExist(os.Remove(l.temporary)) {
+		durable.Remove(l.lasting) // a person has cleared the latch meanwhile
+	}
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
 	return err == nil
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -23,7 +22,7 @@ import (
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	dir := filepath.Join(m.Dir, r.ID)
+	dir := m.dirOf(r.ID)
 	asked := false
 	for gap := time.Millisecond; ; gap = min(2*gap, 20*time.Millisecond) {
 		nc, err := hello(ctx, r)
@@ -112,7 +111,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	}
 	t, p, err := m.ask(ctx, r, frame.Signal, []byte(name))
 	if err != nil {
-		switch shim.StateOf(filepath.Join(m.Dir, id)) {
+		switch shim.StateOf(m.dirOf(id)) {
 		case shim.Gone:
 			return ErrEnded
 		case shim.Unclear:
@@ -190,7 +189,7 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	if err == nil {
 		return &HostConn{nc, r.AcceptsHandover}, nil
 	}
-	switch shim.StateOf(filepath.Join(m.Dir, id)) {
+	switch shim.StateOf(m.dirOf(id)) {
 	case shim.Gone:
 		return nil, nil
 	case shim.Unclear:
@@ -201,5 +200,5 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 
 // Replay serves one client of a session whose session host is gone.
 func (m *Manager) Replay(nc net.Conn, r *frame.Reader, id string) error {
-	return shim.Replay(nc, r, id, filepath.Join(m.Dir, id))
+	return shim.Replay(nc, r, id, m.dirOf(id))
 }

@@ -46,7 +46,6 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	} else if there, err := m.exists(ctx, id); err != nil || there {
 		return id, err
 	}
-	dir := filepath.Join(m.Dir, id)
 	others, mine := m.reserve(id)
 	if !mine { // another request for the same ID is in progress
 		return m.joinOther(ctx, id)
@@ -56,7 +55,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		delete(m.starting, id)
 		m.mu.Unlock()
 	}()
-	if _, err := os.Lstat(dir); err == nil { // another request has just created it
+	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
 		return id, nil
 	}
 	if m.countRunning(others)+len(others) >= maxRunning {
@@ -79,34 +78,26 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 			m.background.Go(m.Changed)
 		}
 	}()
-	if err := os.MkdirAll(m.Dir, 0o700); err != nil {
-		return "", fmt.Errorf("cannot create session directory: %w", err)
-	}
-	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
-		m.Sweep(time.Now())
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return "", fmt.Errorf("cannot create session directory: %w", err)
-	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Socket: filepath.Join(m.Run, id+".sock"), Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
 	cfg.Input, cfg.TimeoutS = o.Input, o.Timeout.Seconds()
-	cfg.ID, cfg.Dir, cfg.Socket, cfg.Token = id, dir, rec.Socket, rec.Token
+	cfg.ID, cfg.Socket, cfg.Token = id, rec.Socket, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
 	b, err := json.Marshal(rec)
 	if err != nil {
 		return "", err
 	}
-	// The record is not synced: a power failure ends the session anyway.
-	if err := os.WriteFile(filepath.Join(dir, recordFile), b, 0o600); err != nil {
-		os.RemoveAll(dir)
-		return "", fmt.Errorf("cannot write session record: %w", err)
+	if cfg.Dir, err = m.makeDir(id, b); err != nil {
+		return "", err
+	}
+	if m.inReserve(cfg.Dir) {
+		cfg.Limit = min(cfg.Limit, reserveLimit)
 	}
 	// If the client disconnects, the start continues. The client can ask for the same ID again, and
 	// an aborted start would count as a failure of this machine.
 	if err := m.spawn(context.WithoutCancel(ctx), cfg); err != nil {
-		if !m.removeFailed(dir) {
+		if !m.removeFailed(cfg.Dir) {
 			return "", ErrUnclear // the session possibly exists; the client can ask again with the same ID
 		}
 		return "", err
@@ -171,7 +162,7 @@ func (m *Manager) exists(ctx context.Context, id string) (bool, error) {
 	if err := m.waitStarted(ctx, id); err != nil {
 		return false, err
 	}
-	_, err := os.Stat(filepath.Join(m.Dir, id, recordFile))
+	_, err := os.Stat(filepath.Join(m.dirOf(id), recordFile))
 	return err == nil, nil
 }
 

@@ -19,7 +19,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -79,6 +78,9 @@ type Manager struct {
 	limits     login.Limits
 	exited     atomic.Pointer[map[string]*exited] // the ended sessions of the last List, by ID; the map is never changed
 
+	findReserve sync.Once
+	hasReserve  atomic.Bool // see usesReserve
+
 	sweeping   atomic.Bool
 	lastSweep  atomic.Int64 // when the last sweep began, Unix nanoseconds
 	background sync.WaitGroup
@@ -114,7 +116,7 @@ func (m *Manager) load(id string) (*record, error) {
 	if !wire.IsSessionID(id) {
 		return nil, ErrNotFound
 	}
-	b, err := durable.ReadPrivate(filepath.Join(m.Dir, id, recordFile), 64<<10)
+	b, err := durable.ReadPrivate(filepath.Join(m.dirOf(id), recordFile), 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, ErrNotFound
 	}
@@ -138,7 +140,7 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 }
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
-	dir := filepath.Join(m.Dir, r.ID)
+	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
 		Order: r.Order, Argv0: r.Argv0, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	if e, err := shim.ReadExit(dir); err == nil {
@@ -167,23 +169,6 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	return s
 }
 
-func (m *Manager) ids() ([]string, error) {
-	entries, err := os.ReadDir(m.Dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("cannot list sessions: %w", err)
-	}
-	var ids []string
-	for _, e := range entries {
-		if wire.IsSessionID(e.Name()) {
-			ids = append(ids, e.Name())
-		}
-	}
-	return ids, nil
-}
-
 // Running returns the number of sessions whose session host is alive or possibly alive.
 func (m *Manager) Running() int { return m.countRunning(nil) }
 
@@ -199,7 +184,7 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	for _, id := range ids {
 		switch {
 		case starting[id]:
-		case shim.StateOf(filepath.Join(m.Dir, id)) != shim.Gone:
+		case shim.StateOf(m.dirOf(id)) != shim.Gone:
 			n++
 		default:
 			m.mu.Lock()

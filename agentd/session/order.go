@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
@@ -49,7 +48,7 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if a := m.alone; a != nil && a.session != id {
-		if m.starting[a.session] || shim.StateOf(filepath.Join(m.Dir, a.session)) != shim.Gone {
+		if m.starting[a.session] || shim.StateOf(m.dirOf(a.session)) != shim.Gone {
 			return &AloneError{a.order}
 		}
 		m.alone = nil
@@ -75,7 +74,7 @@ func (m *Manager) enterAlone(id string, o Order) error {
 // findAlone sets m.alone if the session `id` is possibly still running and must run alone. It is called
 // for the sessions that existed before this process started. The caller holds the mutex.
 func (m *Manager) findAlone(id string) {
-	if shim.StateOf(filepath.Join(m.Dir, id)) == shim.Gone {
+	if shim.StateOf(m.dirOf(id)) == shim.Gone {
 		return
 	}
 	if r, err := m.load(id); err == nil && r.Alone {
@@ -94,7 +93,7 @@ func (m *Manager) Idle() bool {
 // Outcome returns the state of a session, and its exit code if it has ended. Unlike Get, it does not ask
 // the session host.
 func (m *Manager) Outcome(id string) (state string, exit int) {
-	dir := filepath.Join(m.Dir, id)
+	dir := m.dirOf(id)
 	starting := m.isStarting(id)
 	life := shim.StateOf(dir)
 	if e, err := shim.ReadExit(dir); err == nil {

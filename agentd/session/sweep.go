@@ -63,7 +63,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	}
 	var all []ended
 	for _, id := range ids {
-		dir := filepath.Join(m.Dir, id)
+		dir := m.dirOf(id)
 		if m.isStarting(id) || shim.StateOf(dir) != shim.Gone {
 			continue
 		}
@@ -76,7 +76,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		all = append(all, e)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i].at.After(all[j].at) })
-	var size, taken int64
+	var size, taken, reserved int64
 	for _, e := range all {
 		taken += e.size
 	}
@@ -85,11 +85,15 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		size += e.size
 		age := now.Sub(e.at)
 		fits := i < keepEnded && size <= bound || age < freshAge && i < keepFresh && size <= freshBound
+		if m.inReserve(m.dirOf(e.id)) {
+			size, reserved = size-e.size, reserved+e.size
+			fits = i < keepEnded && reserved <= reserveBytes
+		}
 		last := i == 0 && (age < freshAge || free < 0 || free >= minFree)
 		if age < keepAge && (fits || last) {
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(m.Dir, e.id)); err != nil {
+		if err := os.RemoveAll(m.dirOf(e.id)); err != nil {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}
 		os.Remove(filepath.Join(m.Run, e.id+".sock"))

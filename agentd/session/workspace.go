@@ -39,7 +39,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 	}
 	n := map[string]int{}
 	for _, id := range ids {
-		dir := filepath.Join(m.Dir, id)
+		dir := m.dirOf(id)
 		if _, err := shim.ReadExit(dir); err == nil && !sending {
 			continue
 		}
@@ -75,7 +75,7 @@ func (m *Manager) Forget(workspace string) error {
 		if r, err := m.load(id); err != nil || r.Workspace != workspace {
 			continue
 		}
-		errs = append(errs, os.RemoveAll(filepath.Join(m.Dir, id)))
+		errs = append(errs, os.RemoveAll(m.dirOf(id)))
 		os.Remove(filepath.Join(m.Run, id+".sock"))
 	}
 	return errors.Join(errs...)

@@ -77,7 +77,7 @@ for f in "$1"/workspaces/.records/*.json; do
 done
 for try in 1 2 3 4 5; do
   s=0
-  for d in "$1"/sessions/*; do
+  for d in "$1"/sessions/* "$3"/sessions/*; do
     if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
     if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
     s=$((s + 1))
@@ -89,7 +89,7 @@ echo "$w $s"`
 
 // requireNoWork returns an error if an uninstall would delete somebody's work.
 func (r *run) requireNoWork(ctx context.Context, machine string) error {
-	b, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, r.ownSession}, Body: workScript})
+	b, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, r.ownSession, r.dirs.Runtime}, Body: workScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}

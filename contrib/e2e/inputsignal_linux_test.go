@@ -1,19 +1,23 @@
-package clitest
+package e2e
 
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/contrib/lab"
 )
 
 func TestOneSignalEndsWaitForInput(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.install(w.host(lab.HostSpec{}), "dana", "box")
 	for _, line := range []string{"exec box --env-file FIFO -- true", "exec box --env-file - -- true", "workspace create box w --prepare FIFO",
-		"install --hosts FIFO", "install --hosts -", "artifact trust FIFO"} {
+		"install --hosts FIFO", "install --hosts -", "host import -", "file write box:half", "order submit box -i -- cat"} {
 		t.Run(line, func(t *testing.T) {
 			dir := t.TempDir()
 			fifo := filepath.Join(dir, "FIFO")
@@ -28,13 +32,13 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			defer cancel()
 			var stderr strings.Builder
-			c := exec.CommandContext(ctx, filepath.Join(binaries, "fleet"), strings.Fields(line)...)
+			c := w.cmd(ctx, "fleet", strings.Fields(line)...)
 			stdin, err := os.Open(fifo)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer stdin.Close()
-			c.Dir, c.Env, c.Stdin, c.Stderr = dir, []string{"HOME=" + dir, "FLEET_NO_MUX=1"}, stdin, &stderr
+			c.Dir, c.Stdin, c.Stderr = dir, stdin, &stderr
 			if err := c.Start(); err != nil {
 				t.Fatal(err)
 			}
@@ -50,4 +54,5 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 			}
 		})
 	}
+	w.fails(5, "no such file", "file", "cat", "box:half")
 }

@@ -1,0 +1,28 @@
+package latch
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/core/place"
+)
+
+func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
+	d := place.Dirs{Data: filepath.Join(t.TempDir(), "data"), Runtime: filepath.Join(t.TempDir(), "run")}
+	l := Stop(d)
+	expect := func(when string, err error, present, temporary bool) {
+		t.Helper()
+		if l.Persist(); err != nil || l.Present() != present || l.Temporary() != temporary {
+			t.Errorf("%s: present %v, temporary %v, error %v", when, l.Present(), l.Temporary(), err)
+		}
+	}
+	if l.Set() == nil {
+		t.Error("Set succeeds without any directory")
+	}
+	expect("at first", os.Mkdir(d.Runtime, 0o700), false, false)
+	expect("without a data directory", l.Set(), true, true)
+	expect("after the repair", os.Mkdir(d.Data, 0o700), true, false)
+	expect("after a reboot", os.RemoveAll(d.Runtime), true, false)
+	expect("after a start", l.Clear(), false, false)
+}

@@ -1,0 +1,113 @@
+package session
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// People need a session to repair a disk that is full or read-only. If the data directory cannot take a
+// new session, its directory is therefore created in the runtime directory (the reserve). A session
+// never moves. The reserve is usually in memory, so its sessions keep less output.
+const (
+	reserveLimit = 4 << 20  // the output of one session in the reserve, in bytes
+	reserveBytes = 16 << 20 // all ended sessions in the reserve
+
+	// A session needs this many free bytes and inodes to start and to record its end.
+	neededBytes  = 256 << 10
+	neededInodes = 16
+)
+
+func (m *Manager) reserveDir() string { return filepath.Join(m.Run, place.SessionsDir) }
+
+// usesReserve reports whether any session can be in the reserve.
+func (m *Manager) usesReserve() bool {
+	m.findReserve.Do(func() {
+		if installation.CheckPrivate(m.reserveDir()) == nil { // below /tmp, another account can have created it
+			m.hasReserve.Store(true)
+		}
+	})
+	return m.hasReserve.Load()
+}
+
+// dirOf returns the directory of a session.
+func (m *Manager) dirOf(id string) string {
+	if m.usesReserve() {
+		dir := filepath.Join(m.reserveDir(), id)
+		if _, err := os.Lstat(dir); err == nil {
+			return dir
+		}
+	}
+	return filepath.Join(m.Dir, id)
+}
+
+// inReserve reports whether a session's directory is in the reserve.
+func (m *Manager) inReserve(dir string) bool { return filepath.Dir(dir) == m.reserveDir() }
+
+// ids lists all sessions.
+func (m *Manager) ids() (ids []string, _ error) {
+	dirs := []string{m.Dir}
+	if m.usesReserve() {
+		dirs = append(dirs, m.reserveDir())
+	}
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("cannot list sessions: %w", err)
+		}
+		for _, e := range entries {
+			if wire.IsSessionID(e.Name()) {
+				ids = append(ids, e.Name())
+			}
+		}
+	}
+	return ids, nil
+}
+
+// makeDir creates the directory of a session, with its record.
+func (m *Manager) makeDir(id string, record []byte) (string, error) {
+	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
+		m.Sweep(time.Now())
+	}
+	dir, err := makeDirIn(m.Dir, id, record)
+	if err == nil {
+		return dir, nil
+	}
+	if installation.CheckPrivate(m.Run) == nil {
+		m.hasReserve.Store(true)
+		if dir, err := makeDirIn(m.reserveDir(), id, record); err == nil {
+			return dir, nil
+		}
+	}
+	return "", fmt.Errorf("cannot create session directory: %w", err)
+}
+
+func makeDirIn(parent, id string, record []byte) (string, error) {
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return "", err
+	}
+	// A file system without a limit reports a total of zero.
+	var st unix.Statfs_t
+	if unix.Statfs(parent, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes) {
+		return "", unix.ENOSPC
+	}
+	dir := filepath.Join(parent, id)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	// The record is not synced: a power failure ends the session anyway.
+	err := os.WriteFile(filepath.Join(dir, recordFile), record, 0o600)
+	if err != nil {
+		os.RemoveAll(dir)
+	}
+	return dir, err
+}

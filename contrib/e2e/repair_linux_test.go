@@ -1,0 +1,50 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", HomeBytes: 128 << 20}}})
+	w.install(h, "dana", "box")
+	lifecycle := func(want string) {
+		t.Helper()
+		w.poll("the lifecycle "+want, func() error {
+			if got := w.show("box").Lifecycle.State; got != want {
+				return fmt.Errorf("it is %s", got)
+			}
+			return nil
+		})
+	}
+	for _, disk := range []struct{ name, damage, repair string }{
+		{"full", "! cat /dev/zero >fill", "rm fill"},
+		{"without inodes", "mount -o remount,nr_inodes=300 $PWD; mkdir fill; ! touch $(seq -f fill/%g 300)", "rm -r fill"},
+		{"not writable", "chmod -R a-w .local", "chmod -R u+w .local"},
+	} {
+		t.Log("the disk is", disk.name)
+		w.sh(h, "root", "cd /home/dana; "+disk.damage)
+		w.must("fleet", "drain", "box")
+		w.fails(255, "draining", "exec", "box", "--", "true")
+		w.must("fleet", "undrain", "box")
+		if n := len(w.must("fleet", "exec", "box", "--", "head", "-c", "6000000", "/dev/zero")); n != 6000000 {
+			t.Errorf("got %d bytes of output", n)
+		}
+		if r := w.input("echo shell", "fleet", "shell", "box"); !strings.Contains(r.String(), "stdout: shell") {
+			t.Error(r)
+		}
+		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "kept"))
+		w.must("fleet", "stop", "box")
+		lifecycle(wire.LifecycleStopped)
+		w.must("fleet", "start", "box")
+		lifecycle(wire.LifecycleRunning)
+		w.prints("kept", "attach", "box", session)
+		w.sh(h, "root", "cd /home/dana; "+disk.repair)
+	}
+}
