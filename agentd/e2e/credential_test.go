@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -169,7 +170,7 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 		p.Answer = nil
 		n = p.Count()
 		p.Unlock()
-		p.Await(t, "a check after "+name, func(s seen) bool { return len(p.Seen()) > n && isCheck(p.Seen()[len(p.Seen())-1]) })
+		p.Await(t, "a check after "+name, func(seen) bool { return slices.ContainsFunc(p.Seen()[n:], isCheck) })
 		if after, _ := os.ReadFile(m.data + "/credential"); !bytes.Equal(before, after) || !m.running() {
 			t.Fatalf("%s: the credential changed, or agentd exited", name)
 		}
