@@ -26,8 +26,11 @@ func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
 			t.Errorf("%s: %q %s", name, out, errOut)
 		}
 	}
+	if out, errOut, _ := m.fleet("A=caf\xe9\n", "exec", "box", "--env-file", "-", "--", "printenv", "A"); out != "caf\xe9\n" {
+		t.Errorf("want the unchanged Latin-1 value, got %q %s", out, errOut)
+	}
 	for _, flag := range []string{"--prepare", "--env-file"} {
-		if _, errOut, exit := m.fleet("# caf\xe9\nA=caf\xe9\n", "workspace", "create", "box", "latin", flag, "-"); exit != 2 || !strings.Contains(errOut, "line 2: the text is neither") {
+		if _, errOut, exit := m.fleet("# caf\xe9\nA=caf\xe9\n", "workspace", "create", "box", "latin"+flag[1:], flag, "-"); exit != 0 || !strings.Contains(errOut, "is not UTF-8 text") {
 			t.Errorf("%s in Latin-1: exit %d, %s", flag, exit, errOut)
 		}
 	}

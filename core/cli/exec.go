@@ -267,8 +267,8 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		if t := strings.TrimSpace(line); t == "" || t[0] == '#' {
 			continue
 		}
-		if err := textfile.Check(line); err != nil {
-			return fault.Usagef("%s: line %d: %s", name, n, err)
+		if strings.Contains(line, "\x00") { // a variable can contain every other byte
+			return fault.Usagef("%s: line %d: %s", name, n, textfile.ErrEncoding)
 		}
 		k, v, ok := strings.Cut(line, "=")
 		if k = strings.TrimSpace(k); !ok || k == "" {

@@ -107,10 +107,21 @@ FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed
 func envOf(c *command.Call) (map[string]string, error) {
 	env := map[string]string{}
 	if f := c.String("env-file"); f != "" {
-		return env, readEnv(c, f, env)
+		if err := readEnv(c, f, env); err != nil {
+			return nil, err
+		}
+	}
+	for _, value := range env {
+		if textfile.Check(value) != nil {
+			c.Notef("a value in --env-file %s", notUTF8)
+			break
+		}
 	}
 	return env, nil
 }
+
+// notUTF8 ends the warning about a script or a variable. Requests for workspaces carry only UTF-8.
+const notUTF8 = "is not UTF-8 text, so the machine gets U+FFFD for each invalid byte; save the file as UTF-8"
 
 func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
 	if err := wire.CheckWorkspaceName(c.Arg(1)); err != nil {
@@ -169,8 +180,9 @@ func script(c *command.Call, flag string) (string, error) {
 		return "", fault.Usagef("%s: the script is empty", name)
 	}
 	for i, line := range strings.Split(text, "\n") {
-		if err := textfile.Check(line); err != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
-			return "", fault.Usagef("%s: line %d: %s", name, i+1, err)
+		if textfile.Check(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8)
+			break
 		}
 	}
 	return text, nil
