@@ -111,6 +111,7 @@ type Agent struct {
 	latched     atomic.Bool
 	sockErr     atomic.Pointer[string]
 	loopErr     atomic.Pointer[string]
+	proxy       atomic.Pointer[proxyState]
 	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
 	ordersErr   atomic.Pointer[string]   // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]   // address on which the loopback port is served
@@ -326,6 +327,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	// it. In that case, agentd begins in the stopped state. With any other service manager, the
 	// latch is new, and stopIfLatched stops agentd.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
+	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
@@ -397,6 +399,9 @@ func (a *Agent) findings() []wire.Blocker {
 		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install --signers FILE")
 	} else {
 		a.setSigners(keys)
+	}
+	if err := a.proxy.Load().err; err != nil {
+		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set")
 	}
 	if e := a.ordersErr.Load(); e != nil {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")

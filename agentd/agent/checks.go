@@ -34,11 +34,13 @@ func (a *Agent) startChecks() *checks {
 	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) { return plane.New(p, gate) },
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+			return plane.New(p, gate, a.proxy.Load().Setting)
+		},
 	}}
 	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-			return plane.NewMutual(p, gate, url, source)
+			return plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source)
 		}}
 	c.loop.Init()
 	a.loop.Store(c.loop)
@@ -64,7 +66,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 // body returns the content of a check. It reads only memory, never the disk (R17).
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds}
+		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
 	// Read the echo before the readiness, so that the readiness is never older than the echoed request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()

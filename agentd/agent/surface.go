@@ -326,8 +326,9 @@ func (a *Agent) Probe(ctx context.Context) error {
 	return a.probes.Now(ctx)
 }
 
-// Reload reads the credential files again and makes a check.
+// Reload reads the credential files and the proxy setting again, and makes a check.
 func (a *Agent) Reload() {
+	a.loadProxy()
 	a.store.Reload()
 	a.certs.Reload()
 	a.Log.Info("the credential files were read again", "machine", a.store.Machine())

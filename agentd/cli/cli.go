@@ -29,7 +29,7 @@ func Main(args []string, std command.IO, version string) int {
 			&ufcli.StringFlag{Name: "runtime", Usage: "the `DIR` of the agent's sockets"},
 		},
 		Commands: []*command.Command{
-			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
+			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
 			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(),
 			updateCommand(), uninstallCommand(), versionCommand(version), overseeCommand(), finishUninstallCommand(),
 		},

@@ -33,6 +33,7 @@ import (
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/proxy/proxyflag"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
@@ -50,7 +51,7 @@ agent then gets its credential, is registered as a service and checks in.
 The scope is system for root, and user for any other account. After an interruption,
 run the command again to finish. An admitted machine needs no second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
-		Flags: append(command.JSONFlags(true),
+		Flags: append(proxyflag.With(command.JSONFlags(true)),
 			&ufcli.StringFlag{Name: "plane", Usage: "the plane's `URL`"},
 			&ufcli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init"},
 			&ufcli.StringFlag{Name: "artifact-signers", Usage: "`FILE` with the public keys that verify artifacts"},
@@ -92,6 +93,7 @@ type enrolling struct {
 	dirs     place.Dirs
 	account  account.Account
 	signers  artifact.Signers
+	proxy    proxyPlan
 	doc      enrollDoc
 }
 
@@ -105,6 +107,10 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	var err error
 	if e.planeURL, err = wire.PlaneURL(c.String("plane")); err != nil {
 		return fault.Usagef("--plane: %s", err)
+	}
+	choice, err := proxyflag.Read(c, false)
+	if err != nil {
+		return err
 	}
 	if err := e.locate(); err != nil {
 		return err
@@ -121,9 +127,10 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	if err != nil {
 		return err
 	}
+	e.proxy = planProxy(ctx, c, e.dirs, choice)
 	roots := planeclient.SystemRoots
 	if pin := c.String("ca-pin"); pin != "" {
-		if roots, err = planeclient.VerifyPin(ctx, e.planeURL, pin); err != nil {
+		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
 			return err
 		}
 	}
@@ -134,6 +141,9 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	defer unlock()
 	// Update first. If the update fails, the machine keeps its version and its keys.
 	if machine != "" {
+		if err := e.proxy.apply(ctx, e.Notef); err != nil { // the update needs an answered check
+			return err
+		}
 		if err := e.updateOlder(ctx, bundle); err != nil {
 			return err
 		}
@@ -326,7 +336,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
-	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots}
+	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting()}
 	if gate != nil {
 		options.Gate = secret.Of(gate.Value)
 	}
@@ -351,7 +361,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	// use the new credential at once.
 	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
 	e.doc.Machine, e.doc.Name, e.doc.Owner = got.Machine, got.Name, got.Owner
-	return nil
+	return e.proxy.apply(ctx, e.Notef)
 }
 
 // admitted returns the machine's ID if it is admitted at the plane with this URL. If it is admitted

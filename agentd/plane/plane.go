@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/wire"
 )
@@ -56,8 +57,8 @@ type Client struct {
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
-func New(p credential.Plane, gate *wire.CredentialGate) (*Client, error) {
-	tr, err := transport(p)
+func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Client, error) {
+	tr, err := transport(p, via)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +70,8 @@ func New(p credential.Plane, gate *wire.CredentialGate) (*Client, error) {
 // NewMutual returns a client for the listener at url, which requires a client certificate. Each
 // handshake presents the certificate that source() returns. A connection that was opened with
 // another certificate is not used again.
-func NewMutual(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (*Client, error) {
-	tr, err := transport(p)
+func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
+	tr, err := transport(p, via)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +89,7 @@ func NewMutual(p credential.Plane, gate *wire.CredentialGate, url string, source
 	return c, nil
 }
 
-func transport(p credential.Plane) (*http.Transport, error) {
+func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	var roots *x509.CertPool // nil means the system's roots
 	if p.RootsPEM != "system" {
 		roots = x509.NewCertPool()
@@ -96,8 +97,7 @@ func transport(p credential.Plane) (*http.Transport, error) {
 			return nil, errors.New("the plane's roots contain no certificate")
 		}
 	}
-	return &http.Transport{
-		Proxy:                  http.ProxyFromEnvironment,
+	return via.Apply(&http.Transport{
 		DialContext:            dial,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: roots},
 		TLSHandshakeTimeout:    connectTimeout,
@@ -109,7 +109,7 @@ func transport(p credential.Plane) (*http.Transport, error) {
 		WriteBufferSize:        2 << 10,
 		ReadBufferSize:         2 << 10,
 		DisableCompression:     true,
-	}, nil
+	}, p.RootsPEM), nil
 }
 
 // Over returns a client that uses the transport tr instead of HTTPS with p's roots.
@@ -388,7 +388,6 @@ func failed(text string, cause error) *networkError {
 
 func (c *Client) networkError(err error) error {
 	var request *url.Error
-	var proxy *net.OpError
 	var lookup *net.DNSError
 	var errno syscall.Errno
 	var timeout net.Error
@@ -396,9 +395,6 @@ func (c *Client) networkError(err error) error {
 		err = request.Err
 	}
 	who := "the plane at " + strings.TrimPrefix(c.base, "https://")
-	if errors.As(err, &proxy) && proxy.Op == "proxyconnect" {
-		who = "the HTTP proxy"
-	}
 	text := fmt.Sprintf("cannot reach %s: %s", who, err)
 	switch {
 	case errors.As(err, &lookup):
@@ -413,6 +409,9 @@ func (c *Client) networkError(err error) error {
 
 // explain describes the most common failures in words that tell a person what to check.
 func (c *Client) explain(err error) error {
+	if cause := proxy.Failure(err); cause != nil {
+		return failed(cause.Error(), cause)
+	}
 	var expired x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError

@@ -16,13 +16,14 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
 
 func connect(t *testing.T, p *fakeplane.Plane) *Client {
 	t.Helper()
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, nil)
+	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +43,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 		t.Fatal(err)
 	}
 	other, _ := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil)
+	c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +54,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	}
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
-	c, err = New(credential.Plane{URL: strings.Replace(plain.URL, "http:", "https:", 1), RootsPEM: p.Roots}, nil)
+	c, err = New(credential.Plane{URL: strings.Replace(plain.URL, "http:", "https:", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +81,7 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 	}
 	defer l.Close() // the test never accepts the connection, so the handshake hangs
 	_, doc := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil)
+	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +99,7 @@ func TestNetworkErrorsNameThePlane(t *testing.T) {
 	}
 	l.Close() // the port refuses connections now
 	_, doc := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil)
+	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +113,7 @@ func TestRequestContainsGateToken(t *testing.T) {
 	p, doc := fakeplane.Start(t)
 	got := ""
 	p.Answer = func(_ http.ResponseWriter, r *http.Request) bool { got = r.Header.Get(wire.HeaderGate); return false }
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: "fg_x"})
+	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: "fg_x"}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +161,7 @@ func TestRedirectIsNotFollowed(t *testing.T) { // R26
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return true
 	}
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots + elsewhere.Roots}, &wire.CredentialGate{Version: 1, Value: aGate})
+	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots + elsewhere.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +175,7 @@ func TestRedirectIsNotFollowed(t *testing.T) { // R26
 func TestProxyGetsNoSecret(t *testing.T) { // R26
 	p, doc := fakeplane.Start(t)
 	seen := make(chan string, 1)
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, _ := httputil.DumpRequest(r, false)
 		seen <- string(text)
 		far, err := net.Dial("tcp", p.Addr())
@@ -191,12 +192,12 @@ func TestProxyGetsNoSecret(t *testing.T) { // R26
 		go io.Copy(far, near) // this goroutine ends when the test closes the connection
 		io.Copy(near, far)
 	}))
-	defer proxy.Close()
-	at, err := url.Parse(proxy.URL)
+	defer server.Close()
+	at, err := url.Parse(server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: aGate})
+	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -246,14 +247,14 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 			t.Errorf("%s: %v", name, err)
 		}
 		other, _ := fakeplane.Start(t)
-		c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil)
+		c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) || !strings.Contains(err.Error(), "not the plane") {
 			t.Errorf("%s, of another root: %v", name, err)
 		}
-		c, err = New(credential.Plane{URL: strings.Replace(p.URL, "127.0.0.1", "localhost", 1), RootsPEM: p.Roots}, nil)
+		c, err = New(credential.Plane{URL: strings.Replace(p.URL, "127.0.0.1", "localhost", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -157,6 +157,15 @@ func (l *Lab) Refuse(ctx context.Context, h *Host) error {
 	return l.nft(ctx, "add element ip lab refused { "+h.Addr()+" }")
 }
 
+// RefusePorts resets the host's connections to these TCP ports until the lab ends, as a firewall does.
+func (l *Lab) RefusePorts(ctx context.Context, h *Host, ports ...int) error {
+	var rules []string
+	for _, port := range ports {
+		rules = append(rules, fmt.Sprintf("insert rule ip lab forward ip saddr %s tcp dport %d reject with tcp reset", h.Addr(), port))
+	}
+	return l.nft(ctx, rules...)
+}
+
 // Restore undoes Drop and Refuse.
 func (l *Lab) Restore(ctx context.Context, h *Host) error {
 	var rules []string

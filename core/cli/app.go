@@ -33,7 +33,7 @@ func Commands(version string) []*command.Command {
 		loginCommand(), logoutCommand(), whoamiCommand(), webCommand(),
 		testCommand(), trustCommand(), installCommand(), approveCommand(), denyCommand(), updateCommand(), rollbackCommand(), uninstallCommand(),
 		lsCommand(), showCommand(), waitCommand(), hostCommand(), renameCommand(), labelCommand(), rotateCommand(), drillCommand(), transferCommand(), deleteCommand(),
-		sshConfigCommand(),
+		proxyCommand(), sshConfigCommand(),
 	}, DataPath(overLinks()), []*command.Command{
 		signersCommand(), auditCommand(), tokenCommand(), personCommand(),
 		pluginCommand(), artifactCommand(version), muxCommand(), versionCommand(version),

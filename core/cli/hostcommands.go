@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/proxy/proxyflag"
 )
 
 // The commands in this file need SSH or plugins. Their functions are therefore in package host,
@@ -121,6 +122,9 @@ The machine accepts orders (fleet order), and a new URL or root certificate of t
 --signers, a machine that you admit gets your key, and a machine that is already admitted
 keeps its signers. The plane cannot change them; fleet signers can.
 
+The machine reaches the plane through the proxy in --proxy, or else through HTTPS_PROXY
+of the account's login. fleet proxy changes the proxy later.
+
 With --listen, programs on the machine that cannot use a UNIX socket reach the agent
 through a loopback port. Each request needs a token, which agentd token creates on the
 machine. The agent refuses browsers.
@@ -132,7 +136,7 @@ page. The machine then belongs to that person.
 With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME]
 [label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
 Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.`,
-		Flags: append(flags,
+		Flags: append(proxyflag.With(flags),
 			&ufcli.StringFlag{Name: "name", Usage: machineNameUsage},
 			&ufcli.StringSliceFlag{Name: "label", Usage: machineLabelUsage},
 			scopeFlag(),

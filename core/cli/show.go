@@ -101,6 +101,9 @@ func describe(out *command.Text, m wire.Machine) error {
 	if at := m.Agent.CheckURL; at != "" {
 		row("checks", "sent to %s, as the machine reported", at)
 	}
+	if m.Agent.Proxy {
+		row("proxy", "in use; for its address, run: fleet proxy show %s", m.ID)
+	}
 	if n := m.Orders; n.Waiting+n.Running > 0 {
 		row("orders", "%d waiting, %d running", n.Waiting, n.Running)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // Agentd runs a command of agentd on a linked machine over SSH, and returns its output. in is the
-// standard input, up to 64 KiB. The caller must check the arguments first, because Agentd reports
+// standard input, and can be secret. The caller must check the arguments first, because Agentd reports
 // every usage error of agentd as an agentd that is too old for the command.
 func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...string) ([]byte, error) {
 	_, flags, err := newDoc(l)
@@ -28,10 +28,10 @@ func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...st
 			return nil, err
 		}
 	}
-	res, err := r.conn.Run(ctx, ssh.Script{Args: append([]string{r.dirs.Data}, args...), Input: in, Body: `
+	res, err := r.conn.Run(ctx, withSecret(ssh.Script{Args: append([]string{r.dirs.Data}, args...), Body: `
 data=$1
 shift
-exec "$data/current/agentd" "$@" --data "$data"`})
+exec "$data/current/agentd" "$@" --data "$data"`}, in))
 	switch {
 	case err != nil:
 		return nil, err

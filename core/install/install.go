@@ -41,6 +41,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
@@ -117,6 +118,8 @@ type Options struct {
 	// Listen is the loopback address at which agentd also serves its API. "off"
 	// disables that, and "" changes nothing.
 	Listen string
+	// Proxy says how the machine reaches the plane.
+	Proxy proxy.Choice
 }
 
 // run is one install, update, rollback or uninstall in progress.
@@ -201,7 +204,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 		do   func(context.Context) (bool, string, error)
 	}{
 		{"connect", r.connect}, {"host-key", r.hostKey}, {"platform", r.platform}, {"admit", r.admit},
-		{"upload", r.upload}, {"verify", r.verify}, {"credential", r.credential}, {"service", r.service},
+		{"upload", r.upload}, {"verify", r.verify}, {"credential", r.credentialAndProxy}, {"service", r.service},
 		{"first-check", r.firstCheck}, {"match", r.match},
 	} {
 		if err := r.step(ctx, s.name, s.do); err != nil {

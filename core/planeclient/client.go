@@ -30,11 +30,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -64,6 +66,8 @@ type Options struct {
 	// Context is only used to find shared connections: if it comes from Connections.With, the client
 	// uses those. It can be nil.
 	Context context.Context
+	// Proxy replaces HTTPS_PROXY and NO_PROXY, unless it is nil. Do not use it with shared connections.
+	Proxy *proxy.Setting
 }
 
 // Client is a client for one plane. It is safe for concurrent use.
@@ -93,8 +97,11 @@ func New(o Options) (*Client, error) {
 		}
 	}
 	t, kept := transport(o.Context, u, o.RootsPEM, func() *http.Transport {
-		return &http.Transport{
-			Proxy:                  http.ProxyFromEnvironment,
+		via := proxy.FromEnv(os.Getenv)
+		if o.Proxy != nil {
+			via = *o.Proxy
+		}
+		return via.Apply(&http.Transport{
 			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
 			TLSClientConfig:        conf,
 			TLSHandshakeTimeout:    connectFor,
@@ -103,7 +110,7 @@ func New(o Options) (*Client, error) {
 			MaxIdleConnsPerHost:    128, // one command sends up to this many requests at the same time
 			MaxResponseHeaderBytes: 64 << 10,
 			DisableCompression:     true,
-		}
+		}, o.RootsPEM)
 	})
 	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, http: &http.Client{
 		Transport:     t,
@@ -278,6 +285,9 @@ func (c *Client) unreachable(err error) error {
 	}
 	if errors.Is(err, context.Canceled) {
 		return err
+	}
+	if cause := proxy.Failure(err); cause != nil {
+		err = cause
 	}
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
 	var unknown x509.UnknownAuthorityError

@@ -1,6 +1,7 @@
 package planeclient
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -11,10 +12,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
+	"net/http"
+	"os"
 	"strings"
+	"sync/atomic"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -34,6 +38,11 @@ func ParsePin(s string) ([sha256.Size]byte, error) {
 // is known. The plane must present that root in its chain. VerifyPin then verifies the chain
 // and the URL's host with that root alone. It returns the root in PEM, for later connections.
 func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
+	return VerifyPinVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
+}
+
+// VerifyPinVia is like VerifyPin, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
+func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
 	plane, err = wire.PlaneURL(plane)
 	if err != nil {
 		return "", fault.Usagef("%s", err)
@@ -42,41 +51,41 @@ func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err err
 	if err != nil {
 		return "", err
 	}
-	u, err := url.Parse(plane)
+	ctx, cancel := context.WithTimeout(ctx, 2*connectFor)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, plane+wire.PathHealthz, nil)
 	if err != nil {
 		return "", err
 	}
-	port := u.Port()
-	if port == "" {
-		port = "443"
-	}
-	var root *x509.Certificate
-	d := tls.Dialer{
-		NetDialer: &net.Dialer{Timeout: connectFor},
-		Config: &tls.Config{
+	var root atomic.Pointer[x509.Certificate]
+	t := via.Apply(&http.Transport{
+		DialContext:            (&net.Dialer{Timeout: connectFor}).DialContext,
+		TLSHandshakeTimeout:    connectFor,
+		MaxResponseHeaderBytes: 64 << 10,
+		DisableKeepAlives:      true,
+		TLSClientConfig: &tls.Config{
 			MinVersion: tls.VersionTLS13,
-			ServerName: u.Hostname(),
 			// VerifyConnection verifies the chain instead, with the pinned root and not with
 			// the trust store of the operating system.
 			InsecureSkipVerify: true,
 			VerifyConnection: func(cs tls.ConnectionState) error {
-				root, err = pinned(cs.PeerCertificates, want, u.Hostname())
+				found, err := pinned(cs.PeerCertificates, want, req.URL.Hostname())
+				root.Store(found)
 				return err
 			},
 		},
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*connectFor)
-	defer cancel()
-	conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), port))
+	}, "")
+	defer t.CloseIdleConnections()
+	resp, err := t.RoundTrip(req) // only the handshake matters, so every status is fine
 	if err != nil {
 		var f *fault.Error
 		if errors.As(err, &f) {
 			return "", f
 		}
-		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, err)
+		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.Failure(err), err))
 	}
-	conn.Close()
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw})), nil
+	resp.Body.Close()
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Load().Raw})), nil
 }
 
 // pinned finds the root certificate that matches the pin in the chain. It then verifies the chain

@@ -148,6 +148,8 @@ type CheckBody struct {
 	Capacity *Capacity `json:"capacity,omitempty"` // null: not measured yet
 	// Answers lists which of RequestLogs and RequestProbe this agent answers. Old agents answer neither.
 	Answers []string `json:"answers,omitempty"`
+	// Proxy means that the machine reaches the plane through a proxy. The address stays on the machine (R18).
+	Proxy bool `json:"proxy,omitempty"`
 }
 
 // Capacity tells what a machine has and what it uses. All values are rounded, so that the check of

@@ -52,6 +52,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"rotation-request":  wire.RotationRequest{},
 		"rotation":          wire.Rotation{Schema: wire.SchemaRotation},
 		"service":           wire.ServiceRecord{Schema: wire.SchemaService},
+		"proxy":             wire.Proxy{Schema: wire.SchemaProxy},
 		"signers":           wire.Signers{Schema: wire.SchemaSigners},
 		"session":           wire.Session{Schema: wire.SchemaSession},
 		"statement":         wire.Statement{Schema: wire.SchemaStatement},

@@ -103,6 +103,7 @@ type MachineAgent struct {
 	// CheckURL is where the machine's checks go: the plane's URL, or its listener for mutual TLS.
 	CheckURL string   `json:"check_url,omitempty"`
 	Answers  []string `json:"answers,omitempty"` // as in CheckBody
+	Proxy    bool     `json:"proxy,omitempty"`   // as in CheckBody
 }
 
 // MachineOrders counts the machine's orders by state.

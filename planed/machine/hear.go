@@ -105,7 +105,7 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.Since = now
 	}
 	t.Said, t.Reason = said, reason
-	t.Boot = Word(b.Boot)
+	t.Boot, t.Proxy = Word(b.Boot), b.Proxy
 	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
 	if b.Scope != "" {
 		t.Scope = Word(b.Scope)

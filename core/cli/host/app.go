@@ -45,6 +45,7 @@ var functions = map[string]function{
 	"trust": runTrust, "trust ls": runTrustList, "trust rm": runTrustRemove,
 	"install": runInstall, "update": runUpdate, "rollback": runRollback, "uninstall": runUninstall, "host link": runLink,
 	"host audience": runAudience, "order submit": runOrderSubmit,
+	"proxy show": runProxyShow, "proxy set": runProxySet,
 	"signers ls": runSignersList, "signers add": runSignersAdd, "signers rm": runSignersRemove,
 	"plugin ls": runPluginList, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
 	"plugin describe": runPluginDescribe, "plugin test": runPluginTest,

@@ -65,6 +65,7 @@ var hostileLines = map[string]string{
 
 	// This test does not run the following commands, because they use only SSH servers, plugins or
 	// this computer. They print through the same types as the other commands.
+	"proxy show": "", "proxy set": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
 	"artifact build": "", "artifact bundle": "", "artifact verify": "", "artifact trust": "",

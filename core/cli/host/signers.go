@@ -21,8 +21,8 @@ import (
 // onAgentd runs a command of agentd on every selected machine. read() turns its output into an
 // outcome. If the command removes a key from several machines, a machine that does not have the key
 // is no error.
-func onAgentd(ctx context.Context, e *env, c *command.Call, in []byte, args []string, read func(out []byte) (fanout.Outcome, error), table func([]fanout.Done) error) error {
-	sel, err := cli.SignersSpec.Parse(c)
+func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in []byte, args []string, read func(out []byte) (fanout.Outcome, error), table func([]fanout.Done) error) error {
+	sel, err := spec.Parse(c)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func onAgentd(ctx context.Context, e *env, c *command.Call, in []byte, args []st
 }
 
 func runSignersList(ctx context.Context, e *env, c *command.Call) error {
-	return onAgentd(ctx, e, c, nil, []string{"signers", "ls", "--json"}, func(out []byte) (fanout.Outcome, error) {
+	return onAgentd(ctx, e, c, cli.SignersSpec, nil, []string{"signers", "ls", "--json"}, func(out []byte) (fanout.Outcome, error) {
 		var list wire.Signers
 		if err := json.Unmarshal(out, &list); err != nil || list.Schema != wire.SchemaSigners {
 			return fanout.Outcome{}, fmt.Errorf("the machine did not send its signers")
@@ -74,7 +74,7 @@ func runSignersAdd(ctx context.Context, e *env, c *command.Call) error {
 	if c.Bool("orders-only") {
 		args = append(args, "--orders-only")
 	}
-	return onAgentd(ctx, e, c, keys, args, changed("accepts the key"), nil)
+	return onAgentd(ctx, e, c, cli.SignersSpec, keys, args, changed("accepts the key"), nil)
 }
 
 // maxSigners limits the file with new signers, in bytes.
@@ -126,7 +126,7 @@ func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {
 			return fault.Usagef("--key: %s", err)
 		}
 	}
-	return onAgentd(ctx, e, c, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
+	return onAgentd(ctx, e, c, cli.SignersSpec, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
 }
 
 // changed returns a function for the parameter read of onAgentd. It ignores the output, and reports

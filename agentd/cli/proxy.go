@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/proxy/proxyflag"
+	"fleet.example/fleet/core/wire"
+)
+
+func proxyCommand() *command.Command {
+	return &command.Command{Name: "proxy", Summary: "manage the proxy through which this machine reaches the plane",
+		Sub: []*command.Command{
+			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
+			{Name: "set", Summary: "test a proxy, store it, and use it at once",
+				Flags: append(proxyflag.With(command.JSONFlags(false)), proxyflag.Force()), Run: inDirs(setProxy)},
+			{Name: "detect", Summary: "store the proxy of this login, unless a person chose another setting", Run: inDirs(detectProxy)},
+		}}
+}
+
+func showProxy(_ context.Context, c *command.Call, d place.Dirs) error {
+	s, err := proxy.Load(d.Data)
+	doc := proxyDoc(s, d)
+	return c.Show(doc, err, func() error {
+		_, err := c.Stdout.Println(doc.Words())
+		return err
+	})
+}
+
+func proxyDoc(s *proxy.Setting, d place.Dirs) wire.Proxy {
+	if s == nil {
+		return wire.Proxy{Schema: wire.SchemaProxy}
+	}
+	p, _ := credential.Open(credential.Dir(d.Data)).Plane()
+	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.UsedFor(p.URL))}
+}
+
+func setProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
+	choice, err := proxyflag.Read(c, true)
+	if err != nil {
+		return err
+	}
+	if err := planProxy(ctx, c, d, choice).store(ctx, c.Bool("force")); err != nil {
+		return err
+	}
+	return showProxy(ctx, c, d)
+}
+
+func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
+	return planProxy(ctx, c, d, proxy.Choice{}).apply(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
+}
+
+// proxyPlan is a change of the machine's proxy setting. A setting is stored only after the plane has
+// answered with it, because a wrong one would cut off a machine that SSH does not reach.
+type proxyPlan struct {
+	dirs   place.Dirs
+	stored *proxy.Setting // nil: none
+	next   *proxy.Setting // nil: nothing changes
+	asked  bool           // a person asked for the change
+}
+
+func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.Choice) proxyPlan {
+	env := map[string]string{}
+	for _, kv := range login.Read(ctx, c.Getenv("HOME")).Env {
+		k, v, _ := strings.Cut(string(kv), "=")
+		env[k] = v
+	}
+	stored, _ := proxy.Load(d.Data) // a new setting replaces a damaged file, and agentd reports such a file
+	return proxyPlan{d, stored, choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored), !choice.Value.Empty()}
+}
+
+// setting returns the setting after the change.
+func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
+
+// apply makes the change during an install, and reports the result with notef(). If the login's proxy
+// fails, the install goes on: many proxies serve only the internet, and the plane is inside.
+func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error {
+	if p.next == nil {
+		return nil
+	}
+	switch err := p.store(ctx, false); {
+	case err == nil:
+		notef("the machine %s", proxyDoc(p.next, p.dirs).Words())
+	case p.asked || ctx.Err() != nil:
+		return err
+	default:
+		notef("HTTPS_PROXY of the login is ignored: %s", err)
+	}
+	return nil
+}
+
+// store tests the new setting unless force is set, writes it, and tells a running agent.
+func (p proxyPlan) store(ctx context.Context, force bool) error {
+	if err := p.next.Check(); err != nil {
+		return err
+	}
+	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).Plane(); at != nil && !force {
+		client, err := plane.New(*at, gate, *p.next)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		// A refusal and a wrong clock both show that the plane's certificate has arrived.
+		if err := client.Reach(ctx); err != nil && !errors.As(err, new(*plane.Refusal)) && !errors.As(err, new(*plane.ClockError)) {
+			return fault.New(fault.Unreachable, "plane_unreachable", "%w; the proxy setting is unchanged", err)
+		}
+	}
+	if err := p.next.Store(p.dirs.Data); err != nil {
+		return err
+	}
+	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is down reads the file at its start
+	return nil
+}

@@ -1,0 +1,47 @@
+package proxy
+
+import "fleet.example/fleet/core/secret"
+
+// A person can give these words instead of a URL.
+const (
+	Off   = "off"   // connect directly
+	Login = "login" // use the variables of the account's login
+)
+
+// Choice is the setting that a person asks for. The zero value asks for nothing.
+type Choice struct {
+	Value   secret.Text // a URL, Off or Login
+	NoProxy *string     // nil: NO_PROXY of the login
+}
+
+// Resolve returns the setting that a machine should store, or nil to change nothing. stored can be nil.
+func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
+	s := login
+	if c.NoProxy != nil {
+		s.NoProxy, s.Chosen = *c.NoProxy, true
+	}
+	switch c.Value.Reveal() {
+	case "":
+		if login.URL.Empty() || stored != nil && stored.Chosen {
+			return nil
+		}
+	case Login:
+	case Off:
+		s = Setting{Chosen: true}
+	default:
+		s.URL, s.Chosen = c.Value, true
+	}
+	return &s
+}
+
+// Command returns the arguments and the standard input with which agentd applies the choice.
+func (c Choice) Command() (args []string, stdin []byte) {
+	if c.Value.Empty() {
+		return []string{"proxy", "detect"}, nil
+	}
+	args = []string{"proxy", "set", "--proxy-file=-"}
+	if c.NoProxy != nil {
+		args = append(args, "--no-proxy", *c.NoProxy)
+	}
+	return args, []byte(c.Value.Reveal())
+}

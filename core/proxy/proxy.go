@@ -1,0 +1,94 @@
+// Package proxy sends requests for the plane through a proxy. Every client of the plane uses
+// Setting.Apply, so all requests of a program take the same way.
+//
+// The invariants:
+//
+//   - The proxy gets only a tunnel. The client verifies the plane through the tunnel with the plane's
+//     roots alone. The roots that verify an https:// proxy never verify the plane.
+//   - The URL can contain a password, so a Setting does not print the URL.
+//   - No error names the proxy or repeats its words, because the errors of agentd reach the plane in
+//     blockers and logs (R18).
+//
+// The package must not know credentials, or what the requests mean.
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"golang.org/x/net/http/httpproxy"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// MaxText limits a URL and a list of exceptions, in bytes.
+const MaxText = 32 << 10
+
+// Setting says how a program reaches the plane. The zero value means directly.
+type Setting struct {
+	URL     secret.Text
+	NoProxy string // the hosts that are reached directly, as in NO_PROXY
+	Chosen  bool   // a person chose the setting, so the variables of a login do not replace it
+}
+
+// FromEnv returns the setting of HTTPS_PROXY and NO_PROXY, in upper or lower case.
+func FromEnv(getenv func(string) string) Setting {
+	return Setting{URL: secret.Of(cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))), NoProxy: cmp.Or(getenv("NO_PROXY"), getenv("no_proxy"))}
+}
+
+var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
+
+var errURL = errors.New("the proxy's URL must be http://HOST:PORT, https://HOST:PORT or socks5://HOST:PORT; write special characters of a user or password as %XX")
+
+// Parse checks the URL of a proxy, and adds the default scheme and port.
+func Parse(text secret.Text) (*url.URL, error) {
+	s := text.Reveal()
+	if !strings.Contains(s, "://") {
+		s = "http://" + s
+	}
+	u, err := url.Parse(s)
+	// With an @ after the host, the supposed host is a part of the user and the password.
+	if err != nil || len(s) > MaxText || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+		return nil, errURL
+	}
+	port := cmp.Or(u.Port(), defaultPorts[u.Scheme])
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return nil, errURL
+	}
+	return &url.URL{Scheme: u.Scheme, User: u.User, Host: net.JoinHostPort(u.Hostname(), port)}, nil
+}
+
+// Check returns an error if the setting is invalid.
+func (s Setting) Check() (err error) {
+	if len(s.NoProxy) > MaxText {
+		return errors.New("the list of hosts without a proxy is longer than 32 KiB")
+	}
+	if !s.URL.Empty() {
+		_, err = Parse(s.URL)
+	}
+	return err
+}
+
+// Address returns the proxy's URL without user and password, or "". The plane must not get it.
+func (s Setting) Address() string {
+	u, err := Parse(s.URL)
+	if err != nil {
+		return ""
+	}
+	return u.Scheme + "://" + u.Host
+}
+
+// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, they do
+// not if the host is a loopback address, or if the proxy's URL is invalid.
+func (s Setting) UsedFor(target string) bool {
+	u, err := url.Parse(target)
+	if err != nil {
+		return false
+	}
+	via, _ := (&httpproxy.Config{HTTPSProxy: s.Address(), NoProxy: s.NoProxy}).ProxyFunc()(u)
+	return via != nil
+}

@@ -1,0 +1,80 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/fakeproxy"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
+	plane := httptest.NewTLSServer(http.NotFoundHandler())
+	defer plane.Close()
+	plain, secure := fakeproxy.Start(t, "http", "127.0.0.1"), fakeproxy.Start(t, "https", "127.0.0.1")
+	for _, c := range []struct{ url, roots, want string }{
+		{plain.URL, "", ""},
+		{secure.URL, secure.RootPEM, ""},
+		{secure.URL, "", "not from a root that this system trusts"},
+		{plain.Address, "", "status 407"},
+		{strings.Replace(plain.URL, "http", "https", 1), "", "check the scheme"},
+		{"socks5://hidden.invalid", "", "cannot look up its name"},
+	} {
+		tr := plane.Client().Transport.(*http.Transport).Clone()
+		tr.TLSClientConfig.ServerName = "127.0.0.1"
+		tr.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if !strings.HasPrefix(addr, "127.0.0.1:") {
+				return nil, &net.DNSError{Name: addr}
+			}
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}
+		client := http.Client{Transport: Setting{URL: secret.Of(c.url)}.Apply(tr, c.roots)}
+		resp, err := client.Get(strings.Replace(plane.URL, "127.0.0.1", "plane.invalid", 1))
+		if err == nil {
+			resp.Body.Close()
+		}
+		client.CloseIdleConnections()
+		got := fmt.Sprint(Failure(err))
+		if (err == nil) != (c.want == "") || !strings.Contains(got, c.want) || strings.Contains(got, "127.") || strings.Contains(got, "hidden") {
+			t.Errorf("%s: want %q, got %s from %v", c.url, c.want, got, err)
+		}
+	}
+}
+
+func TestNoProxy(t *testing.T) {
+	for list, want := range map[string]bool{"": true, "other.test": true, "corp.test:1": true, "*": false, "a, .corp.test": false, "corp.test:8443": false} {
+		env := map[string]string{"https_proxy": "proxy.test:3128", "no_proxy": list}
+		if got := FromEnv(func(k string) string { return env[k] }).UsedFor("https://plane.corp.test:8443"); got != want {
+			t.Errorf("no_proxy=%s: want %v, got %v", list, want, got)
+		}
+	}
+}
+
+func TestLoginReplacesOnlySettingOfLogin(t *testing.T) {
+	login := Setting{URL: secret.Of("new.test")}
+	if (Choice{}).Resolve(login, &Setting{Chosen: true}) != nil || (Choice{}).Resolve(Setting{}, &login) != nil {
+		t.Error("the stored setting must stay")
+	}
+	if s := (Choice{}).Resolve(login, &Setting{URL: secret.Of("old.test")}); s == nil || s.Address() != "http://new.test:80" {
+		t.Errorf("want the proxy of the new login, got %v", s)
+	}
+}
+
+// FuzzPassword checks that no part of a password becomes the address or a part of an error.
+func FuzzPassword(f *testing.F) {
+	for _, s := range []string{"", "x", "12/x", "12#x", "1?x", "a@b", "a@b/", "%zz", "a b", "\n"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, password string) {
+		s := Setting{URL: secret.Of("http://dana:" + password + "@proxy.test:3128")}
+		if err := s.Check(); !errors.Is(err, errURL) && s.Address() != "http://proxy.test:3128" {
+			t.Fatalf("address %q, error %v", s.Address(), err)
+		}
+	})
+}

@@ -1,0 +1,68 @@
+// Package proxyflag has the flags with which fleet and agentd choose a machine's proxy. It must not
+// know how the choice reaches the machine.
+package proxyflag
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
+)
+
+// With appends the flags for Read.
+func With(flags []ufcli.Flag) []ufcli.Flag {
+	return append(flags,
+		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy; off for none, or login for HTTPS_PROXY of the account's login"},
+		&ufcli.StringFlag{Name: "proxy-file", Usage: "`FILE` with a proxy URL that contains a password, or - for standard input"},
+		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly, instead of NO_PROXY of the account's login"})
+}
+
+// Force returns the flag that skips the test of a new setting.
+func Force() ufcli.Flag {
+	return &ufcli.BoolFlag{Name: "force", Usage: "store the setting even if the plane does not answer"}
+}
+
+// Read returns the choice in the flags. If required is set, a missing choice is an error.
+func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
+	text, inFile := c.String("proxy"), c.IsSet("proxy-file")
+	switch {
+	case inFile && c.IsSet("proxy"):
+		return choice, fault.Usagef("use either --proxy or --proxy-file")
+	case inFile:
+		if text, err = readFile(c, c.String("proxy-file")); err != nil {
+			return choice, fmt.Errorf("cannot read the proxy's URL: %w", err)
+		}
+	case strings.Contains(text, "@"):
+		return choice, fault.Usagef("--proxy must not contain a user or a password, because other accounts can see arguments").
+			WithHint("write the URL into a file, and use --proxy-file FILE")
+	case c.IsSet("proxy"):
+	case required || c.IsSet("no-proxy"):
+		return choice, fault.Usagef("--proxy or --proxy-file is missing")
+	default:
+		return choice, nil
+	}
+	choice.Value = secret.Of(strings.TrimSpace(text))
+	if c.IsSet("no-proxy") {
+		choice.NoProxy = new(c.String("no-proxy"))
+	}
+	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login pass as host names
+		return choice, fault.Usagef("%s", err)
+	}
+	return choice, nil
+}
+
+func readFile(c *command.Call, name string) (string, error) {
+	if name == "-" {
+		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Stdin), proxy.MaxText+1))
+		return string(b), err
+	}
+	b, err := textfile.ReadFile(c.File(name), proxy.MaxText)
+	return string(b), err
+}

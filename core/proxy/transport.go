@@ -1,0 +1,111 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const handshakeTimeout = 10 * time.Second
+
+// Apply makes t use the setting, and returns t. t must have a DialContext. The system's roots and
+// planeRoots, in PEM, verify an https:// proxy. Pass the errors of requests to Failure.
+func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
+	via, err := Parse(s.URL)
+	if err != nil {
+		return t
+	}
+	t.Proxy = func(r *http.Request) (*url.URL, error) {
+		if !s.UsedFor(r.URL.String()) {
+			return nil, nil
+		}
+		return via, nil
+	}
+	t.OnProxyConnectResponse = func(_ context.Context, _ *url.URL, _ *http.Request, r *http.Response) error {
+		if r.StatusCode != http.StatusOK {
+			return refusal(r.StatusCode)
+		}
+		return nil
+	}
+	if via.Scheme != "https" {
+		return t
+	}
+	// net/http would use the plane's TLS configuration for the proxy, including the client
+	// certificate. So net/http sees a plain proxy, whose placeholder name tells the dialer to add TLS.
+	const placeholder = "tls-proxy.invalid:443"
+	dial, address, name := t.DialContext, via.Host, via.Hostname()
+	via.Scheme, via.Host = "http", placeholder
+	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr != placeholder {
+			return dial(ctx, network, addr)
+		}
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return handshake(ctx, conn, name, planeRoots)
+	}
+	return t
+}
+
+// handshake starts TLS with a proxy. It closes conn after an error.
+func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net.Conn, error) {
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	roots.AppendCertsFromPEM([]byte(planeRoots))
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	secure := tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: roots})
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return secure, nil
+}
+
+// refusal is the HTTP status with which a proxy refused a tunnel.
+type refusal int
+
+func (r refusal) Error() string {
+	if r == http.StatusProxyAuthRequired {
+		return "the proxy requires a valid user and password (status 407)"
+	}
+	return fmt.Sprintf("the proxy did not connect to the plane (status %d)", int(r))
+}
+
+// Failure explains the error of a request that failed at the proxy. It returns nil for other errors.
+// The result wraps no cause, so that no caller mistakes the proxy's certificate for the plane's.
+func Failure(err error) error {
+	if r, ok := errors.AsType[refusal](err); ok {
+		return r
+	}
+	op, ok := errors.AsType[*net.OpError](err)
+	if !ok || op.Op != "proxyconnect" && !strings.HasPrefix(op.Op, "socks") {
+		return nil
+	}
+	var errno syscall.Errno
+	why := "the handshake failed; check the scheme, the user and the password in its URL"
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		why = "cannot look up its name"
+	case errors.As(err, new(x509.HostnameError)):
+		why = "its certificate is for another name"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		why = "its certificate has expired, or is not from a root that this system trusts"
+	case errors.As(err, &errno):
+		why = errno.Error()
+	case op.Timeout():
+		why = "no answer in time"
+	}
+	return errors.New("cannot connect to the proxy: " + why)
+}

@@ -1,0 +1,26 @@
+package wire
+
+// SchemaProxy is the schema of Proxy.
+const SchemaProxy = "fleet.proxy/v1"
+
+// Proxy is the stored proxy setting of a machine. The plane never gets this document (R18).
+type Proxy struct {
+	Schema  string `json:"schema"`
+	Stored  bool   `json:"stored"`   // false: the variables of the service decide
+	URL     string `json:"url"`      // without user and password; "": no proxy
+	NoProxy string `json:"no_proxy"` // the hosts that the machine reaches directly
+	Used    bool   `json:"used"`     // requests for the plane's URL go through the proxy
+}
+
+// Words describes the setting in one line.
+func (p Proxy) Words() string {
+	switch {
+	case !p.Stored:
+		return "no proxy is stored"
+	case p.URL == "":
+		return "connects to the plane directly"
+	case !p.Used:
+		return "connects to the plane directly, because the plane is an exception (NO_PROXY) to the proxy " + p.URL
+	}
+	return "connects to the plane through the proxy " + p.URL
+}
