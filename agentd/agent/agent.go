@@ -80,6 +80,8 @@ type Agent struct {
 	// set them to the children that were started before a restart. After Run, pass them on to the
 	// program that replaces this one.
 	Children []int
+	// Groups is login.Groups.AtStart. It is passed on like Children.
+	Groups []int
 	// Sockets are listening sockets that stay open during a restart. Before Run, set them to the
 	// sockets that were opened before the restart. After Run, pass them on to the program that
 	// replaces this one.
@@ -183,7 +185,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		cancel()
 		wg.Wait()
 		a.sessions.Close()
-		a.Children = a.sessions.Children()
+		a.Children, a.Groups = a.sessions.Children(), a.groups.AtStart
 	}()
 	checks := a.startChecks()
 	a.notify(daemon.SdNotifyReady)
@@ -213,6 +215,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.probes.Recheck()
 			latch.Stop(a.Dirs).Persist()
 			latch.Drain(a.Dirs).Persist()
+			if checks == nil && !a.staysWhenStopped() && latch.Stop(a.Dirs).Present() {
+				return nil // the service manager sees the latch now
+			}
 			a.stopIfLatched()
 			a.sessions.SweepSoon()
 			continue
@@ -331,7 +336,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
-	a.groups = &login.Groups{Account: a.Account.Name, Inherited: a.underSystemd("user")}
+	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -68,6 +69,8 @@ func run(ctx context.Context, c *command.Call, version string) error {
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: version, Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
 		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: c.String("listen")}
+	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails at the first start, where the variable is not set
+	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
 	os.Unsetenv(socketsEnv)
 	err = a.Run(ctx)
@@ -76,6 +79,8 @@ func run(ctx context.Context, c *command.Call, version string) error {
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
 		os.Setenv(childrenEnv, bequeathed(append(a.Children, oversee(d, a.Trial, log)...)))
+		groups, _ := json.Marshal(a.Groups)
+		os.Setenv(groupsEnv, string(groups))
 		os.Setenv(socketsEnv, a.Sockets.String())
 		a.Sockets.Bequeath()
 		err := handOff(d, a.Trial.Artifact, log, flush)
@@ -86,6 +91,9 @@ func run(ctx context.Context, c *command.Call, version string) error {
 	}
 	return err
 }
+
+// groupsEnv is the environment variable that passes agent.Agent.Groups to a restarted agentd, as JSON.
+const groupsEnv = "FLEET_AGENTD_GROUPS"
 
 // socketsEnv is the environment variable that tells a restarted agentd which sockets it inherits.
 const socketsEnv = "FLEET_AGENTD_SOCKETS"

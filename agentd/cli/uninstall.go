@@ -15,6 +15,7 @@ import (
 	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/core/command"
@@ -92,14 +93,13 @@ func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
 	if err != nil {
 		return fmt.Errorf("cannot find this program: %w", err)
 	}
-	drain := filepath.Join(d.Data, place.DrainFile)
-	_, err = os.Lstat(drain)
-	ownDrain := err != nil // a person's drain stays as it is
+	drain := latch.Drain(d)
+	ownDrain := !drain.Present() // a person's drain stays as it is
 	if ownDrain {
 		if err := control(ctx, d.Runtime, wire.PathDrain); err != nil {
 			return err
 		}
-		os.Remove(drain)
+		drain.Clear()
 	}
 	cmd := exec.Command(self, "finish-uninstall", lostWork(c), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}

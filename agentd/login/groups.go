@@ -18,9 +18,11 @@ type Groups struct {
 	// Inherited means that this process has the groups of a service manager that can be much older.
 	// Otherwise a difference at the start is intended, as with SupplementaryGroups= or in a container.
 	Inherited bool
+	// AtStart has the account's groups when this process began. If it is nil, the first comparison sets
+	// it. A program that replaces this one in the same process must get the value.
+	AtStart []int
 
 	mu      sync.Mutex   // held during a comparison
-	atStart []int        // the account's groups at the first comparison
 	written atomic.Int64 // the modification time of groupFile at the last comparison
 	last    atomic.Pointer[GroupChange]
 }
@@ -69,12 +71,12 @@ func (g *Groups) Compare(ctx context.Context) {
 
 // difference compares the groups of the process with those that the account has now.
 func (g *Groups) difference(own, now []int) *GroupChange {
-	if g.atStart == nil {
-		g.atStart = now
+	if g.AtStart == nil {
+		g.AtStart = now
 	}
 	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
 	if !g.Inherited {
-		c.Lost, c.Gained = without(c.Lost, without(own, g.atStart)), without(c.Gained, g.atStart)
+		c.Lost, c.Gained = without(c.Lost, without(own, g.AtStart)), without(c.Gained, g.AtStart)
 	}
 	if len(c.Lost)+len(c.Gained) == 0 {
 		return nil

@@ -78,27 +78,34 @@ func (m *Manager) makeDir(id string, record []byte) (string, error) {
 	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
 		m.Sweep(time.Now())
 	}
-	dir, err := makeDirIn(m.Dir, id, record)
-	if err == nil {
-		return dir, nil
+	if !nearlyFull(filepath.Dir(m.Dir)) {
+		if dir, err := makeDirIn(m.Dir, id, record); err == nil {
+			return dir, nil
+		}
 	}
-	if installation.CheckPrivate(m.Run) == nil {
+	if installation.CheckPrivate(m.Run) == nil && !nearlyFull(m.Run) {
 		m.hasReserve.Store(true)
 		if dir, err := makeDirIn(m.reserveDir(), id, record); err == nil {
 			return dir, nil
 		}
 	}
-	return "", fmt.Errorf("cannot create session directory: %w", err)
+	dir, err := makeDirIn(m.Dir, id, record) // the last blocks, or those that are reserved for root, can be enough
+	if err != nil {
+		return "", fmt.Errorf("cannot create session directory: %w", err)
+	}
+	return dir, nil
+}
+
+// nearlyFull reports whether a file system lacks the room for a session. One without a limit reports a
+// total of zero.
+func nearlyFull(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes)
 }
 
 func makeDirIn(parent, id string, record []byte) (string, error) {
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
-	}
-	// A file system without a limit reports a total of zero.
-	var st unix.Statfs_t
-	if unix.Statfs(parent, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes) {
-		return "", unix.ENOSPC
 	}
 	dir := filepath.Join(parent, id)
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -30,7 +30,7 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config")
 	configure := func(more string) {
-		if err := os.WriteFile(config, []byte("SendEnv SENT_*\nSetEnv TERM=vt220 SET=config\n"+more), 0o600); err != nil {
+		if err := os.WriteFile(config, []byte("SendEnv SENT_* *\nSetEnv TERM=vt220 SET=config\n"+more), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -66,6 +66,11 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	login := `! ssh-add -D && ssh -o StrictHostKeyChecking=no -o BatchMode=yes ` + h.Addr() + ` id -un && echo $SSH_AUTH_SOCK >socket`
 	w.prints("dana", "exec", "-A", "box", "--", "sh", "-c", login)
 	w.nothing(h, "dana", `ls "$(cat ~/socket)" 2>/dev/null || true`)
+	w.prints("git", "exec", "-A", "box", "--", "sh", "-c",
+		`ssh-add -L >key.pub; for n in fleet-login@v1 fleet-order@v1 git; do ssh-keygen -Y sign -f key.pub -n $n >&2 && echo $n; done`)
+	if r := w.input("PIPED=yes", "fleet", "exec", "--env-file", "/dev/stdin", "box", "--", "printenv", "PIPED"); !strings.Contains(r.String(), "stdout: yes") {
+		t.Error(r)
+	}
 	configure("ForwardAgent yes\n")
 	w.prints("dana", "exec", "box", "--", "sh", "-c", login)
 	w.prints("", "exec", "--forward-agent=false", "box", "--", "sh", "-c", "echo $SSH_AUTH_SOCK")

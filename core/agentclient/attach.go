@@ -225,8 +225,9 @@ type follower struct {
 	begun sync.Once   // starts reading the input
 	held  chan string // a signal for the command that arrived while the client was connecting
 
-	replay    *replay // filters old output; nil if there is none to filter
-	replayEnd int64   // the offset at which old output ends
+	replay      *replay // filters old output; nil if there is none to filter
+	replayEnd   int64   // the offset at which old output ends
+	reconnected bool    // the output from the time without a connection is old too
 }
 
 // backoff decides how often and how long to reconnect. The deadline and the pause between two
@@ -360,6 +361,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		if err != nil {
 			return nil, f.at, err
 		}
+		f.reconnected = true
 		f.notice("reconnected")
 	}
 }
@@ -441,10 +443,12 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
 		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session has not received all input")}
 	}
-	f.use = true
+	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
+		f.replay = &replay{}
+	}
+	f.use, f.replayEnd = true, attached.End
 	f.connected(true)
 	f.begun.Do(func() {
-		f.replayEnd = attached.End
 		if f.Stdin != nil {
 			go f.input.fill(f.Stdin) // nothing can interrupt a read of standard input, so this can last until the process ends
 		}

@@ -1,6 +1,7 @@
 package agentclient
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -90,7 +91,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 // askSSHAgent returns the answer of the local ssh-agent, or a refusal.
 func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	refusal := []byte(wire.SSHAgentFailure)
-	if kind := request[4]; kind != sshAgentList && kind != sshAgentSign {
+	if kind := request[4]; kind != sshAgentList && kind != sshAgentSign || signsForFleet(request) {
 		return refusal
 	}
 	ctx, cancel := context.WithTimeout(ctx, sshAgentTimeout)
@@ -106,4 +107,16 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 		return refusal
 	}
 	return answer
+}
+
+// signsForFleet reports whether a request contains the beginning of an SSHSIG in one of fleet's
+// namespaces (PROTOCOL.sshsig of OpenSSH). With such a signature, a machine could log in to the plane
+// or give orders to other machines.
+func signsForFleet(request []byte) bool {
+	for _, after := range bytes.Split(request, []byte("SSHSIG"))[1:] {
+		if len(after) > 4 && bytes.HasPrefix(after[4:], []byte("fleet")) { // the namespace follows its length
+			return true
+		}
+	}
+	return false
 }

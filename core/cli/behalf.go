@@ -136,12 +136,24 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 				return errors.New("--" + flag + " is set")
 			}
 		}
+		for _, flag := range []string{"env-file", "token-file"} {
+			if name := c.String(flag); name != "" && !sameEverywhere(c.File(name)) {
+				return errors.New("only the other process can read --" + flag)
+			}
+		}
 		if cmd.Args != "" && len(c.Args) == 0 {
 			return errors.New("several machines are selected")
 		}
 		return run(ctx, c)
 	}
 	return cmd
+}
+
+// sameEverywhere reports whether every process reads the same from a file. That is not so for a FIFO,
+// or for a name of a process's own descriptor, such as /dev/stdin.
+func sameEverywhere(path string) bool {
+	st, err := os.Stat(path)
+	return err == nil && st.Mode().IsRegular() && !strings.HasPrefix(path, "/dev/") && !strings.HasPrefix(path, "/proc/")
 }
 
 // begin connects to the agent, and then tells the client process that the session starts now.

@@ -16,6 +16,9 @@ type Session struct {
 func (r Resolver) Session(c *Config) Session {
 	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
 	for _, pattern := range c.dump.all("sendenv") {
+		if strings.IndexAny(pattern, "*?") == 0 { // it would replace HOME and PATH, which the server's AcceptEnv prevents for ssh
+			continue
+		}
 		for _, kv := range r.environ() {
 			k, v, _ := strings.Cut(kv, "=")
 			if ok, _ := path.Match(pattern, k); ok && k != "" {
