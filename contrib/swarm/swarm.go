@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	agent "fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -128,7 +129,7 @@ func Run(p *Plane, connections int, over time.Duration) (*Swarm, error) {
 		}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return &counted{agent.Over(shared{s.transport}, pl, gate), s, m}, nil
 		}, MutualTLS: &check.MutualTLS{Certs: m.Certs, Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-			c, err := agent.NewMutual(pl, gate, url, source) // with its own connections, because a connection's client certificate identifies the machine
+			c, err := agent.NewMutual(pl, gate, proxy.Setting{}, url, source) // with its own connections, because a connection's client certificate identifies the machine
 			return &counted{c, s, m}, err
 		}}}
 		loop.Init()
