@@ -201,7 +201,7 @@ func (e *enrolling) locate() error {
 	} else {
 		f := installation.Local(e.account, e.Getenv)
 		f.Scope = e.scope
-		if e.dirs, err = place.Resolve(f); err != nil {
+		if e.dirs, err = installation.Resolve(f); err != nil {
 			return err
 		}
 	}

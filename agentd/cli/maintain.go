@@ -45,8 +45,8 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs)
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		data := c.String("data")
-		if dir, err := programDir(); data == "" && err == nil && filepath.Base(filepath.Dir(dir)) == place.VersionsDir {
-			data = filepath.Dir(filepath.Dir(dir))
+		if data == "" {
+			data = installation.OfProgram()
 		}
 		d, err := installation.Find(account.Current(ctx), c.Getenv, data, c.String("runtime"))
 		if err != nil {

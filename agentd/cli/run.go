@@ -50,6 +50,12 @@ func run(ctx context.Context, c *command.Call, version string) error {
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 	}
 	rec, _ := installation.ReadService(d.Data)
+	if left, err := leaveToOtherHost(ctx, c, d.Data, rec); left || err != nil {
+		return err
+	}
+	if err := installation.Claim(d.Data); err != nil {
+		c.Notef("agentd: cannot record the host of the installation: %v", err)
+	}
 	if l := latch.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a person stopped this agent; `agentd start` starts it again")
 		return nil

@@ -85,8 +85,15 @@ func locked(data string) bool {
 
 func startCommand(version string) *command.Command {
 	return &command.Command{Name: "start", Summary: "start the agent",
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "unless-stopped", Usage: "do not start an agent that a person stopped"}),
-		Run:   inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error { return start(ctx, c, d, version) })}
+		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "unless-stopped", Usage: "do not start an agent that a person stopped"},
+			&ufcli.BoolFlag{Name: "adopt", Usage: "take over the installation of a former host that shared this home"}),
+		Run: func(ctx context.Context, c *command.Call) error {
+			in := inDirs
+			if c.Bool("adopt") {
+				in = inInstallation
+			}
+			return in(func(ctx context.Context, c *command.Call, d place.Dirs) error { return start(ctx, c, d, version) })(ctx, c)
+		}}
 }
 
 // start removes the latch, unless --unless-stopped is given, and starts the service
@@ -95,7 +102,10 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, version string) e
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
-	var err error
+	err := requireThisHost(c, d.Data)
+	if err != nil {
+		return err
+	}
 	mint := newLocal(d.Runtime)
 	if c.Bool("unless-stopped") {
 		if latch.Stop(d).Present() {

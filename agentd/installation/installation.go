@@ -1,6 +1,7 @@
 // Package installation finds the directories of an installation on this machine. It collects what
 // core/place needs to compute them, such as the account and the ID of the operating system, and
-// reads the service record. It knows nothing else about the content of the directories.
+// reads the service record. It also records which host an installation belongs to. It knows nothing
+// else about the content of the directories.
 package installation
 
 import (
@@ -61,10 +62,10 @@ var machineID = sync.OnceValue(func() string {
 
 // Find returns the directories of an installation. If `data` or `run` is not empty, it replaces the
 // data directory or the runtime directory. By default, Find looks for the account's user-scope
-// installation, and then for its system-scope installation.
+// installation, then for its system-scope installation, and then for the one that contains this program.
 func Find(a account.Account, getenv func(string) string, data, run string) (place.Dirs, error) {
 	if data == "" {
-		d, err := place.Resolve(Local(a, getenv))
+		d, err := Resolve(Local(a, getenv))
 		if err != nil {
 			return d, err
 		}
@@ -75,6 +76,11 @@ func Find(a account.Account, getenv func(string) string, data, run string) (plac
 			}
 		}
 		data = d.Data
+		if own := OfProgram(); own != "" && !exists(data) {
+			if foreign, err := Foreign(own); err == nil && !foreign {
+				data = own
+			}
+		}
 	}
 	data, err := filepath.Abs(data)
 	if err != nil {

@@ -40,7 +40,7 @@ func (r *run) existing(ctx context.Context) error {
 		if r.facts, err = r.conn.Facts(ctx); err != nil {
 			return false, "", err
 		}
-		places, err := placesOf(r.facts)
+		places, _, err := r.places(ctx)
 		if err != nil {
 			return false, "", err
 		}
@@ -55,7 +55,10 @@ func (r *run) existing(ctx context.Context) error {
 			return false, "", err
 		}
 		r.dirs = places[r.scope]
-		return false, r.config.String(), r.lockAndRead(ctx, r.conn)
+		if err := r.lockAndRead(ctx, r.conn); err != nil {
+			return false, "", err
+		}
+		return false, r.config.String(), r.claim(ctx)
 	})
 	if err != nil {
 		r.close()

@@ -92,26 +92,12 @@ func checkSpace(f *ssh.Facts, scope string) error {
 	return nil
 }
 
-// placesOf returns the directories of an installation of the account, by scope.
-func placesOf(f *ssh.Facts) (map[string]place.Dirs, error) {
-	out := map[string]place.Dirs{}
-	for _, scope := range []string{place.User, place.System} {
-		d, err := place.Resolve(place.Facts{Scope: scope, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
-			DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser})
-		if err != nil {
-			return nil, err
-		}
-		out[scope] = d
-	}
-	return out, nil
-}
-
 func (r *run) platform(ctx context.Context) (bool, string, error) {
 	var err error
 	if r.facts, err = r.conn.Facts(ctx); err != nil {
 		return false, "", err
 	}
-	places, err := placesOf(r.facts)
+	places, others, err := r.places(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -172,7 +158,11 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if err := r.readInstallation(ctx); err != nil {
 		return false, "", err
 	}
-	return false, fmt.Sprintf("%s, %s scope, %s", r.facts, r.scope, r.manager.Description().Name), nil
+	if err := r.claim(ctx); err != nil {
+		return false, "", err
+	}
+	note, err := r.joinHome(ctx, others)
+	return false, fmt.Sprintf("%s, %s scope, %s%s", r.facts, r.scope, r.manager.Description().Name, note), err
 }
 
 // sameRecord reads the service record again, because another install has possibly changed it before

@@ -56,6 +56,7 @@ func (r *run) agentService() *register.Service {
 		Write: func(ctx context.Context, f sdk.File) (bool, error) {
 			return r.remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
 		}}
+	s.Spec.Name = register.RecordedName(r.dirs.Data, r.record)
 	if r.facts.UID != 0 {
 		s.Sudo = func(ctx context.Context) (_ bool, err error) {
 			r.facts.Sudo, err = r.conn.Sudo(ctx)
@@ -68,6 +69,9 @@ func (r *run) agentService() *register.Service {
 // service registers agentd and starts it, unless a person stopped it.
 func (r *run) service(ctx context.Context) (bool, string, error) {
 	s := r.agentService()
+	if err := s.SettleName(ctx, r.remote, r.record); err != nil {
+		return false, "", err
+	}
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err

@@ -50,7 +50,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 		h.Phase = sdk.PhaseExamine
 	}
 	h.Scope = sdk.Scope(scope)
-	places, err := placesOf(facts)
+	places, _, err := placesOf(ctx, conn, facts)
 	if err != nil {
 		return doc, err
 	}

@@ -77,7 +77,7 @@ func (t *Tryout) platform(ctx context.Context) (bool, string, error) {
 	if err := r.askSudo(ctx); err != nil {
 		return false, "", err
 	}
-	places, err := placesOf(r.facts)
+	places, _, err := placesOf(ctx, r.conn, r.facts)
 	if err != nil {
 		return false, "", err
 	}

@@ -128,6 +128,9 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 		}
 	}
 	s := r.agentService()
+	if err := s.SettleName(ctx, r.remote, r.record); err != nil {
+		return false, "", err
+	}
 	facts, err := s.Host.Facts(ctx)
 	if err != nil {
 		return false, "", err

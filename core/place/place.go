@@ -14,7 +14,8 @@
 //   - RunUser: whether /run/user/UID is a directory that the account owns.
 //
 // The data directory in a home directory contains a digest of the MachineID, so that two hosts that
-// share a home directory over NFS have separate installations. The package accesses no files.
+// share a home directory over NFS have separate installations. A Survey finds the directory after
+// the MachineID has changed. The package accesses no files.
 package place
 
 import (
@@ -43,6 +44,7 @@ type Facts struct {
 	DataHome  string
 	MachineID string
 	RunUser   bool
+	Data      string // in user scope, the data directory that a Survey has found, or ""
 }
 
 // Dirs are the two absolute directories of an installation.
@@ -121,6 +123,9 @@ func Resolve(f Facts) (Dirs, error) {
 		base = path.Join(f.Home, ".local/share")
 	}
 	d := Dirs{Data: path.Join(base, "fleet-agent", MachineDigest(f.MachineID))}
+	if f.Data != "" {
+		d.Data = f.Data
+	}
 	sum := sha256.Sum256([]byte(d.Data))
 	short := hex.EncodeToString(sum[:4])
 	switch {

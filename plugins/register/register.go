@@ -135,7 +135,11 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, nil
 	}
 	h.F.ServiceManager = m.Description().Name
-	return register(ctx, &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write})
+	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write}
+	if err := s.SettleName(ctx, h, record); err != nil {
+		return wire.Registered{}, err
+	}
+	return register(ctx, s)
 }
 
 // OwnPlugins returns the plugins beside this program, for the installation in the directory data.

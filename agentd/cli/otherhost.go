@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"context"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// leaveToOtherHost reports whether the installation belongs to another host. Hosts that share a home
+// also share the service files, so each of them starts the agents of all the others.
+func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wire.ServiceRecord) (bool, error) {
+	if c.Getenv(socketsEnv) != "" { // the agent runs here already, and only changes its version
+		return false, nil
+	}
+	if foreign, err := installation.Foreign(data); !foreign {
+		return false, err
+	}
+	f := errOtherHost(data)
+	c.Notef("agentd: %s; %s", f.Msg, f.Hint)
+	if err := installation.MarkShared(data); err != nil {
+		c.Notef("agentd: cannot record that the home is shared: %v", err)
+	}
+	// systemd restarts the agent even after exit code 0. The stop affects only this host.
+	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
+		// Wait for the SIGTERM of the stop. After an earlier exit, the unit would count as failed.
+		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+		defer stop()
+		ctx, cancel := context.WithTimeout(ctx, startWait)
+		defer cancel()
+		if err := exec.CommandContext(ctx, rec.Stop[0], rec.Stop[1:]...).Run(); err != nil && ctx.Err() == nil {
+			c.Notef("agentd: cannot stop %s on this host: %v", rec.Unit, err)
+		}
+	}
+	return true, nil
+}
+
+// requireThisHost returns an error if the installation belongs to another host. With --adopt, it
+// gives the installation to this host.
+func requireThisHost(c *command.Call, data string) error {
+	if c.Bool("adopt") {
+		return installation.Adopt(data)
+	}
+	if foreign, err := installation.Foreign(data); !foreign {
+		return err
+	}
+	return errOtherHost(data)
+}
+
+func errOtherHost(data string) *fault.Error {
+	return fault.New(fault.Failure, "other_host", "the installation in %s belongs to another host that shares this home", data).
+		WithHint("if this host replaces the other one, run here: %s start --adopt", command.Quote(filepath.Join(data, place.CurrentLink, "agentd")))
+}

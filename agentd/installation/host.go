@@ -1,0 +1,119 @@
+package installation
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+)
+
+// surveyTimeout limits place.SurveyScript.
+const surveyTimeout = 20 * time.Second
+
+func thisHost() place.Host {
+	name, _ := os.Hostname() // without a name, only the machine ID counts
+	return place.Host{Digest: place.MachineDigest(machineID()), Name: name}
+}
+
+// survey describes the installations in the parent directory of data.
+func survey(data string) (place.Survey, error) {
+	parent := filepath.Dir(data)
+	computed := filepath.Join(parent, thisHost().Digest)
+	if exists(filepath.Join(computed, place.InstallationFile)) {
+		return place.Survey{{Data: computed}}, nil
+	}
+	if !exists(parent) {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", place.SurveyScript, "sh", computed)
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("cannot examine the installations in %s: %w", parent, err)
+	}
+	return place.ParseSurvey(string(out)), nil
+}
+
+func exists(file string) bool {
+	_, err := os.Stat(file)
+	return err == nil
+}
+
+// Resolve is like place.Resolve, but finds an installation that this host made with another machine ID.
+func Resolve(f place.Facts) (place.Dirs, error) {
+	d, err := place.Resolve(f)
+	if err != nil || f.Scope != place.User {
+		return d, err
+	}
+	s, err := survey(d.Data)
+	if err != nil {
+		return d, err
+	}
+	f.Data = s.Own(thisHost())
+	return place.Resolve(f)
+}
+
+// Foreign reports whether the installation in data belongs to another host that shares the home.
+func Foreign(data string) (bool, error) {
+	if !place.PerHost(data) || filepath.Base(data) == thisHost().Digest || !exists(filepath.Join(data, place.InstallationFile)) {
+		return false, nil
+	}
+	s, err := survey(data)
+	return err == nil && s.Runs(thisHost()) != data, err
+}
+
+// Claim records that the installation in data belongs to this host.
+func Claim(data string) error {
+	file, line := filepath.Join(data, place.HostFile), thisHost().Line()
+	if have, _ := os.ReadFile(file); !place.PerHost(data) || bytes.Equal(have, line) {
+		return nil
+	}
+	return durable.WriteFile(file, line, 0o600)
+}
+
+// Adopt is like Claim, but refuses if the agent runs on another host, or if this host has another
+// installation.
+func Adopt(data string) error {
+	if !place.PerHost(data) {
+		return nil
+	}
+	s, err := survey(data)
+	if err != nil {
+		return err
+	}
+	if own := s.Own(thisHost()); own != "" && own != data {
+		return fault.New(fault.Refused, "two_installations", "this host already has the installation in %s", own)
+	}
+	if slices.ContainsFunc(s, func(c place.Candidate) bool { return c.Data == data && c.Elsewhere }) {
+		return fault.New(fault.Refused, "other_host", "the agent in %s runs on another host", data)
+	}
+	return Claim(data)
+}
+
+// MarkShared records that another host than the owner of data uses the home.
+func MarkShared(data string) error {
+	return os.WriteFile(filepath.Join(data, place.SharedFile), nil, 0o600)
+}
+
+// OfProgram returns the data directory that contains this program, or "".
+func OfProgram() string {
+	self, err := os.Executable()
+	if err == nil {
+		self, err = filepath.EvalSymlinks(self)
+	}
+	versions := filepath.Dir(filepath.Dir(self))
+	if err != nil || filepath.Base(versions) != place.VersionsDir {
+		return ""
+	}
+	return filepath.Dir(versions)
+}

@@ -1,0 +1,124 @@
+package place
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// A home can contain a data directory whose name does not fit the host's machine ID. Either the
+// host has a new ID, or the directory belongs to another host that shares the home.
+//
+// The invariant: a host uses at most one data directory of a home, and never one whose agent runs on
+// another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey judges it.
+//
+// One case cannot be decided. If the only installation of a home is idle and on a local disk, a
+// second host with this disk looks like the first host with a new ID and a new name. The service
+// starts the agent there (Survey.Runs), but an install needs more evidence (Survey.Own).
+
+// Names in a data directory of user scope.
+const (
+	HostFile   = "host"   // the Host that ran the agent last
+	SharedFile = "shared" // exists if another host has used the home
+)
+
+// Host identifies a host among those that share a home.
+type Host struct {
+	Digest string // the result of MachineDigest
+	Name   string
+}
+
+// Line returns the content of HostFile.
+func (h Host) Line() []byte { return []byte(h.Digest + " " + h.Name + "\n") }
+
+// PerHost reports whether data has the form of a data directory that Resolve computes in user scope.
+func PerHost(data string) bool {
+	dir, id := path.Split(data)
+	return path.Base(dir) == "fleet-agent" && dir != "/var/lib/fleet-agent/" &&
+		(id == "local" || len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "")
+}
+
+// SurveyScript only reads. $1 is the data directory that Resolve computes. Unless an installation
+// is there, the script describes the installations beside it and those in the further arguments.
+// It prints four fields for each, and ends every field with a zero byte: the directory, the two
+// words of HostFile, and the observations. /proc/locks lists only the processes of this host.
+const SurveyScript = `
+if [ -e "$1/installation" ]; then set -- "$1"; found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
+for d; do
+  [ -e "$d/installation" ] || continue
+  id= name= seen=
+  if [ -z "$found" ]; then
+    [ ! -r "$d/host" ] || read -r id name < "$d/host"
+    [ ! -e "$d/shared" ] || seen=shared
+    case $(stat -f -c %T "$d" 2>/dev/null) in nfs*|*afs|cifs|smb*|lustre|gpfs|ceph|gfs*|ocfs2|fhgfs|panfs) seen=network;; esac
+    if [ -r "$d/lock" ] && [ -r /proc/locks ]; then
+      flock -n -s 0 < "$d/lock" 2>/dev/null
+      [ $? != 1 ] || seen="$seen locked"
+      while read -r _ kind _ mode pid _; do
+        if [ "$kind $mode" = "FLOCK WRITE" ] && grep -qsF -- "$d" "/proc/$pid/cmdline"; then seen="$seen here"; break; fi
+      done < /proc/locks
+    fi
+  fi
+  printf '%s\000' "$d" "$id" "$name" "$seen"
+done`
+
+// Candidate is one installation in a home.
+type Candidate struct {
+	Data      string
+	Last      Host // from HostFile; empty if the agent is too old to write the file
+	Shared    bool // SharedFile exists
+	Network   bool // the directory is on a network file system
+	Here      bool // the agent runs on this host
+	Elsewhere bool // the agent runs on another host
+}
+
+// Survey lists the installations in a home.
+type Survey []Candidate
+
+// maxCandidates limits a Survey.
+const maxCandidates = 10_000
+
+// ParseSurvey reads the output of SurveyScript. It skips directories that fleet has not named, such
+// as a person's backup.
+func ParseSurvey(out string) (s Survey) {
+	listed := map[string]bool{}
+	for f := strings.SplitN(out, "\x00", 4*maxCandidates+1); len(f) > 4; f = f[4:] {
+		if !path.IsAbs(f[0]) || !PerHost(f[0]) || listed[f[0]] {
+			continue
+		}
+		listed[f[0]] = true
+		seen := func(word string) bool { return slices.Contains(strings.Fields(f[3]), word) }
+		s = append(s, Candidate{Data: f[0], Last: Host{f[1], f[2]}, Shared: seen("shared"), Network: seen("network"),
+			Here: seen("here"), Elsewhere: seen("locked") && !seen("here")})
+	}
+	return s
+}
+
+// Own returns the data directory of host h, or "" if h has none. linked has the directories that the
+// person's links name for the SSH destination of h. The strongest evidence that fits exactly one
+// installation decides.
+func (s Survey) Own(h Host, linked ...string) string {
+	named := h.Name != "" && !strings.HasPrefix(h.Name, "localhost")
+	for _, fits := range []func(Candidate) bool{
+		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
+		func(c Candidate) bool { return c.Last.Digest == h.Digest },
+		func(c Candidate) bool { return named && c.Last.Name == h.Name },
+		// An old agent starts on every host of a shared home, and one SSH destination can lead to
+		// several such hosts.
+		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
+		func(c Candidate) bool { return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared },
+	} {
+		if fit := slices.DeleteFunc(slices.Clone(s), func(c Candidate) bool { return c.Elsewhere || !fits(c) }); len(fit) == 1 {
+			return fit[0].Data
+		}
+	}
+	return ""
+}
+
+// Runs returns the data directory whose agent is allowed to run on host h, or "".
+func (s Survey) Runs(h Host) string {
+	if len(s) == 1 && !s[0].Shared && !s[0].Network && !s[0].Elsewhere {
+		return s[0].Data
+	}
+	return s.Own(h)
+}

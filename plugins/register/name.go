@@ -1,0 +1,83 @@
+package register
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Hosts that share a home also share the directories of the service files. An installation must never
+// write or remove the service files of another one. The first installation of a home has the name
+// serviceName. Each further one adds the name of its data directory. An install creates its
+// installation ID before it looks for others, so at most one of two concurrent installs is the first.
+
+func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
+
+// RecordedName returns the name under which the service of the installation in data is registered.
+// rec can be nil.
+func RecordedName(data string, rec *wire.ServiceRecord) string {
+	if rec != nil && place.PerHost(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
+		return hostServiceName(data)
+	}
+	return serviceName
+}
+
+// othersScript prints the names of the installations beside the one in $1.
+const othersScript = `for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
+
+// SettleName sets Spec.Name to a name that no other installation uses. Call it before the service
+// files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
+func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
+	data := s.Spec.DataDir
+	if s.Spec.Name = RecordedName(data, rec); s.Spec.Name != serviceName || !place.PerHost(data) {
+		return nil
+	}
+	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data}})
+	if err != nil {
+		return fmt.Errorf("cannot look for other installations in the home: %w", err)
+	}
+	if others.Exit == 0 && len(others.Stdout) == 0 {
+		return nil
+	}
+	if own, err := s.ownsFiles(ctx, h); own || err != nil {
+		return err
+	}
+	// An older fleet gave every installation the same name, so the agent can still run under it. The
+	// stop affects only this host.
+	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
+		return err
+	}
+	s.Spec.Name = hostServiceName(data)
+	return nil
+}
+
+// ownsFiles reports whether a service file of Spec.Name exists and names this installation.
+func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
+	facts, err := s.Host.Facts(ctx)
+	if err != nil {
+		return false, err
+	}
+	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	if err != nil {
+		return false, err
+	}
+	for _, f := range rendered.Files {
+		have, _, err := h.ReadFile(ctx, f.Path, sdk.MaxRead)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, err
+		}
+		// No service file needs to escape this part of the path.
+		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
+			return true, nil
+		}
+	}
+	return len(rendered.Files) == 0, nil
+}
