@@ -41,6 +41,7 @@ func (w *world) elsewhere() *world {
 // atTerminal is a fleet command that runs at its own pseudo-terminal.
 type atTerminal struct {
 	screen lockedBuffer
+	keys   io.Writer
 	exit   chan int
 }
 
@@ -50,7 +51,7 @@ func (w *world) atTerminal(args ...string) *atTerminal {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	a := &atTerminal{exit: make(chan int, 1)}
+	a := &atTerminal{keys: master, exit: make(chan int, 1)}
 	read := make(chan struct{})
 	go func() { // this goroutine ends when the command and this process have closed the terminal
 		io.Copy(&a.screen, master)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/contrib/released"
 )
 
 // restartAccount does to the services of dana what a reboot does.
@@ -74,4 +75,25 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	found("after the adoption")
 	w.must("fleet", "uninstall", "one", "--accept-lost-work")
 	w.nothing(h1, "dana", "find ~ -name 'fleet-agent*'")
+}
+
+// The released fleet gives both hosts of a home one service, which then belongs to the second host.
+func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
+	t.Parallel()
+	lab.Need(t)
+	before := newWorldOf(t, released.Need(t, "../.."))
+	h1, h2 := before.host(lab.HostSpec{}), before.host(lab.HostSpec{Name: "h2"})
+	if err := h1.ShareHome("dana", h2); err != nil {
+		t.Fatal(err)
+	}
+	before.install(h1, "dana", "one")
+	before.install(h2, "dana", "two")
+	w := *before
+	w.bin = bin
+	w.must("fleet", "update", "two")
+	w.install(h1, "dana", "one")
+	w.must("fleet", "uninstall", "two")
+	w.sh(h1, "root", restartAccount)
+	w.nothing(h1, "dana", "systemctl --user is-active 'fleet-agent-*' | grep -qx active || echo down")
+	w.hasMachines(1)
 }

@@ -54,13 +54,13 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 			cut := 0
 			for i := range 5 {
 				// Cut the connection somewhere between the SSH handshake and the steps after the upload.
-				// In the last two rounds, the install can also end before the cut.
+				// In the last two rounds, the install can succeed, because the upload continues.
 				n := 1 + random.Int64N(20<<10)
 				switch {
 				case i >= 3:
-					n = random.Int64N(st.Size() + st.Size()/50)
+					n = st.Size()/3 + random.Int64N(st.Size()*2/3+st.Size()/50)
 				case i > 0:
-					n = random.Int64N(st.Size())
+					n = 1 + random.Int64N(256<<10) // too little for the upload to make progress
 				}
 				proxy.ResetAfter(wan.Up, n)
 				r := w.run("fleet", args...)

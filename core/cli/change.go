@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -18,7 +19,7 @@ func deleteCommand() *command.Command {
 	return &command.Command{Name: "delete", Group: groupMachine, Args: "MACHINE…|SELECTOR", Summary: "delete machines at the plane", Max: -1,
 		Help: `The machine's credential stops working at once, and fleet removes its link on this
 computer. With its next check, the agent learns that the machine is deleted, and stops
-checking. fleet uninstall also removes the agent from the machine.
+checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
 
 MACHINE must be an exact ID or name. --all and selectors require --yes.`,
 		Flags: append(command.JSONFlags(true), spec.Flags()...),
@@ -42,17 +43,43 @@ MACHINE must be an exact ID or name. --all and selectors require --yes.`,
 			if err != nil {
 				return err
 			}
-			return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+			links := KnownLinks(p)
+			var deleted sync.Map
+			err = sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 				if _, err := client.Delete(ctx, o.ID); err != nil {
 					return fanout.Outcome{}, err
 				}
+				deleted.Store(o.ID, true)
 				_, err := p.RemoveLink(ctx, o.ID)
 				return fanout.Outcome{Words: "deleted", Show: func(c *command.Call) error {
 					_, err := c.Stdout.Printf("%s  %s  deleted\n", o.ID, o.Name)
 					return err
 				}}, err
 			}, nil)
+			for _, m := range machines {
+				if _, ok := deleted.Load(m.ID); ok && !c.WantsJSON() {
+					c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
+				}
+			}
+			return err
 		}}
+}
+
+// howToUninstall says how to remove the agent of a deleted machine.
+func howToUninstall(links []operator.Link, machine string) string {
+	for _, l := range links {
+		if l.Machine != machine {
+			continue
+		}
+		args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
+		if l.Scope != "" {
+			args = append(args, "--scope", l.Scope)
+		} else if !strings.ContainsAny(l.Host, "@:") {
+			args[2] = "ssh://" + l.Host
+		}
+		return "run: " + command.Quote(args...)
+	}
+	return "run fleet uninstall ACCOUNT@HOST, or agentd uninstall on the machine"
 }
 
 // forgetDeleted removes the link of a machine if err says that somebody else has deleted the
@@ -98,14 +125,8 @@ func renameCommand() *command.Command {
 					return err
 				}
 			}
-			// A duplicate name is only reported. It is not an error, because machines suggest their
-			// own names and can suggest the same one.
-			if same, err := client.Machines(ctx, wire.MachineFilter{Match: m.Name}); err == nil {
-				for _, other := range same.Machines {
-					if other.Name == m.Name && other.ID != m.ID {
-						c.Notef("fleet: %s is also named %s; use the IDs to tell them apart", other.ID, other.Name)
-					}
-				}
+			for _, other := range Namesakes(ctx, client, KnownLinks(p), m.ID, m.Name) {
+				c.Notef("fleet: %s", other.Advice())
 			}
 			if c.WantsJSON() {
 				m.Schema = wire.SchemaMachine

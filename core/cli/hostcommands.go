@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"time"
 
 	ufcli "github.com/urfave/cli/v2"
@@ -133,6 +134,10 @@ If you are not logged in, fleet shows a short code on the terminal and waits unt
 somebody who is logged in approves it, with fleet approve CODE or on the plane's web
 page. The machine then belongs to that person.
 
+--replace moves a machine from another plane to this one. It also deletes your old machine
+of the same name, such as that of a wiped account. On a terminal, fleet asks first, except
+with --yes, --json or --hosts.
+
 With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME]
 [label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
 Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.`,
@@ -143,6 +148,8 @@ Without --json, the results are lines of text on a terminal and JSON Lines elsew
 			&ufcli.StringFlag{Name: "service-manager", Usage: "service manager plugin `NAME`", Value: "auto"},
 			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signed statements the machine accepts"},
 			&ufcli.StringFlag{Name: "listen", Usage: "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; off stops that"},
+			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine from another plane, and delete its old record of the same name"},
+			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask what to replace; only --replace decides"},
 			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
 			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
 			&ufcli.IntFlag{Name: "max-failed", Usage: "with --hosts, start no more installs after `N` failures; 0 means no limit"},
@@ -199,15 +206,19 @@ returns to the current one by itself. A second rollback undoes the first.`,
 }
 
 func uninstallCommand() *command.Command {
-	return &command.Command{Name: "uninstall", Group: groupMachine, Args: "MACHINE…|SELECTOR", Summary: "remove the agent from machines, and delete them at the plane", Max: -1,
+	return &command.Command{Name: "uninstall", Group: groupMachine, Args: "MACHINE…|SELECTOR|HOST", Summary: "remove the agent from machines, and delete them at the plane", Max: -1,
 		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
+
+With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
+argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
+--fingerprint, --trust or --scope.
 
 fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
 with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
 workspaces with everything in them, including commits that were not pushed, and runs no
 cleanup scripts. It keeps the files of workspaces that were created with --root. The
 commands of running sessions continue, but nobody can reach them.`,
-		Flags: append(append(command.JSONFlags(true), UninstallSpec.Flags()...),
+		Flags: append(slices.Concat(command.JSONFlags(true), UninstallSpec.Flags(), operator.SSHFlags(), confirmFlags()), scopeFlag(),
 			&ufcli.BoolFlag{Name: "accept-lost-work", Usage: "uninstall even if workspaces and running sessions are lost"})}
 }
 

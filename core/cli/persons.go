@@ -367,10 +367,17 @@ can transfer all machines. The plane cancels orders that wait for a machine, unl
 				if err != nil {
 					return err
 				}
+				var links []operator.Link
+				if p, err := operator.CurrentPlane(c); err == nil {
+					links = KnownLinks(p)
+				}
 				return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 					m, err := client.Transfer(ctx, o.ID, wire.TransferRequest{To: to, KeepOrders: c.Bool("keep-orders")})
 					if err != nil {
 						return fanout.Outcome{}, unknownPerson(ctx, client, to, err)
+					}
+					for _, other := range Namesakes(ctx, client, links, m.ID, m.Name) {
+						o.Notef("%s", other.Advice())
 					}
 					m.Schema = wire.SchemaMachine
 					return fanout.Outcome{Document: m, Words: "belongs to " + clean(m.Owner), Show: func(c *command.Call) error {

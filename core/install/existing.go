@@ -36,35 +36,40 @@ func (r *run) existing(ctx context.Context) error {
 			return false, "", ssh.Unconfirmed(r.conn)
 		}
 		r.doc.Matched.HostKey = true
-		var err error
-		if r.facts, err = r.conn.Facts(ctx); err != nil {
-			return false, "", err
-		}
-		places, _, err := r.places(ctx)
-		if err != nil {
-			return false, "", err
-		}
-		if r.scope, err = locate(ctx, r.conn, places, r.link); err != nil {
-			return false, "", err
-		}
-		if r.scope == "" {
-			return false, "", fault.New(fault.NotFound, "not_installed", "no agent is installed at %s for this account", r.config).
-				WithHint("%s", r.installCommand())
-		}
-		if err := r.askSudo(ctx); err != nil {
-			return false, "", err
-		}
-		r.dirs = places[r.scope]
-		if err := r.lockAndRead(ctx, r.conn); err != nil {
-			return false, "", err
-		}
-		return false, r.config.String(), r.claim(ctx)
+		return false, r.config.String(), r.find(ctx)
 	})
 	if err != nil {
 		r.close()
 		r.conn, r.unlock = nil, nil
 	}
 	return err
+}
+
+// find locates the installation on the connected host, locks it and reads its state.
+func (r *run) find(ctx context.Context) error {
+	var err error
+	if r.facts, err = r.conn.Facts(ctx); err != nil {
+		return err
+	}
+	places, _, err := r.places(ctx)
+	if err != nil {
+		return err
+	}
+	if r.scope, err = locate(ctx, r.conn, places, r.link, r.o.Scope); err != nil {
+		return err
+	}
+	if r.scope == "" {
+		return fault.New(fault.NotFound, "not_installed", "no agent is installed at %s for this account", r.config).
+			WithHint("%s", r.installCommand())
+	}
+	if err := r.askSudo(ctx); err != nil {
+		return err
+	}
+	r.dirs = places[r.scope]
+	if err := r.lockAndRead(ctx, r.conn); err != nil {
+		return err
+	}
+	return r.claim(ctx)
 }
 
 // lockAndRead takes the lock of the installation in r.dirs, and reads the state of the installation.

@@ -94,6 +94,10 @@ type Env struct {
 	// sessions.
 	AcceptLostWork bool
 
+	// Agree shows lines to the person, and asks the last one as a question. If Agree is nil,
+	// Options.Replace is the answer.
+	Agree func(ctx context.Context, lines ...string) (bool, error)
+
 	// Report is called after every step. Notice is called with a message when the install
 	// starts to wait for something. Sent is called with the progress of an upload, in
 	// bytes.
@@ -120,6 +124,8 @@ type Options struct {
 	Listen string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
+	// Replace moves a machine that is admitted at another plane.
+	Replace bool
 }
 
 // run is one install, update, rollback or uninstall in progress.
@@ -218,7 +224,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			if begun := s.name == "service" || s.name == "first-check"; r.former != "" && begun && fault.Of(err).Exit != fault.Refused {
 				err = r.rollBack(ctx, err)
 			}
-			return r.doc, err
+			return r.doc, r.withdraw(ctx, err)
 		}
 	}
 	return r.doc, nil
@@ -247,11 +253,25 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 		p.Introduce(wire.EnrollReport{Host: r.facts.HostName, Account: r.facts.User, OS: r.facts.GOOS, Arch: r.facts.GOARCH,
 			Version: r.art.Manifest.Version, Scope: r.scope, ServiceManager: r.managerName()})
 	}
+	was, err := r.readAdmission(ctx)
+	if err == nil {
+		err = r.mayLeave(ctx, was)
+	}
+	if err != nil {
+		return false, "", err
+	}
 	fresh := secret.New("fm_")
-	a, err := r.Plane.Admit(ctx, wire.AdmitRequest{
+	request := wire.AdmitRequest{
 		InstallationDigest: r.installation.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
 		Name: r.o.Name, Labels: r.o.Labels, Scope: r.scope, ServiceManager: r.managerName(),
-	})
+	}
+	a, err := r.Plane.Admit(ctx, request)
+	// A machine that returns from another plane has given up the credential of its record here.
+	if err == nil && r.o.Replace && a.Status == wire.AdmitLiving && was.machine != "" && was.machine != a.Machine && was.plane != r.PlaneURL {
+		if _, err = r.Plane.Delete(ctx, a.Machine); err == nil {
+			a, err = r.Plane.Admit(ctx, request)
+		}
+	}
 	if err != nil {
 		return false, "", err
 	}
@@ -294,8 +314,8 @@ func (r *run) credential(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data, r.version}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
-		Body: `exec "$1/versions/$2/agentd" credential install --data "$1"`})
+	_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data, r.version, fmt.Sprint(r.o.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
+		Body: `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`})
 	clear(doc)
 	if err != nil {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)

@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
@@ -38,13 +39,13 @@ true`
 
 // locate returns the scope of the installation that belongs to the linked machine, or "" if the
 // account has no installation. If l.Machine is "", locate returns the scope of the account's only
-// installation.
-func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link) (string, error) {
+// installation. If scope is set, only an installation in that scope counts.
+func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
 	b, err := c.RunOK(ctx, ssh.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
 	if err != nil {
 		return "", err
 	}
-	return choose(parseInstalled(string(b)), l)
+	return choose(slices.DeleteFunc(parseInstalled(string(b)), func(in installed) bool { return scope != "" && in.scope != scope }), l)
 }
 
 // parseInstalled reads the output of locateScript.

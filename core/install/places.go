@@ -76,11 +76,17 @@ func (r *run) claim(ctx context.Context) error {
 // joinHome records that this host shares the home with the other installations. It returns a note to
 // append to the detail of the step.
 func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
+	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
+		return "; the host has a new machine ID, and keeps the installation in " + r.dirs.Data, nil
+	}
 	if len(others) == 0 || r.scope != place.User {
 		return "", nil
 	}
 	_, err = r.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Dir(r.dirs.Data), place.SharedFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
+	if err == nil {
+		_, err = r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.HostFile), hostOf(r.facts).Line(), 0o600, false)
+	}
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home is shared: %w", err)
 	}

@@ -103,7 +103,7 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	}
 	r.scope = r.o.Scope
 	if r.scope == "" {
-		if r.scope, err = locate(ctx, r.conn, places, operator.Link{}); err != nil {
+		if r.scope, err = locate(ctx, r.conn, places, operator.Link{}, ""); err != nil {
 			return false, "", err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
@@ -72,6 +73,7 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	if err := s.SettleName(ctx, r.remote, r.record); err != nil {
 		return false, "", err
 	}
+	renamed := s.Spec.Name != register.RecordedName(r.dirs.Data, r.record)
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err
@@ -92,6 +94,15 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version))
 	switch {
 	case r.trial:
+		// If the service has a new name, SettleName has stopped the agent that must make the trial.
+		if renamed {
+			if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
+				return false, "", err
+			}
+			if _, err := r.awaitCheck(ctx, time.Time{}); err != nil {
+				return false, "", err
+			}
+		}
 		// As in an update, record the version as failed until it gets an answered check.
 		r.setHeld(ctx, r.version)
 		err := r.try(ctx, r.version, false)

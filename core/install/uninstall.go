@@ -40,7 +40,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	del := (&run{Env: e, doc: doc}).step
 	err = del(ctx, "delete", func(ctx context.Context) (bool, string, error) {
 		_, err := e.Plane.Delete(ctx, l.Machine)
-		if f := fault.Of(err); f != nil && (f.Code == wire.CodeDeleted || f.Exit == fault.NotFound) {
+		if unknownAtPlane(err) {
 			return true, "already deleted", nil
 		}
 		return false, l.Machine, err

@@ -99,8 +99,7 @@ func (r *run) send(ctx context.Context) (how string, err error) {
 		return "", fmt.Errorf("cannot open artifact: %w", err)
 	}
 	defer f.Close()
-	size := r.art.Manifest.Archive.Size
-	return r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
+	return r.sendResuming(ctx, f, r.art.Manifest.Archive.Size)
 }
 
 // verify unpacks the archive and lets the machine hash every file before the directory

@@ -9,8 +9,9 @@ import (
 // A home can contain a data directory whose name does not fit the host's machine ID. Either the
 // host has a new ID, or the directory belongs to another host that shares the home.
 //
-// The invariant: a host uses at most one data directory of a home, and never one whose agent runs on
-// another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey judges it.
+// The invariant: a host uses at most one data directory of a home, and never takes over one whose agent
+// runs on another host.
+// SurveyScript collects the evidence, over SSH or on the machine, and Survey judges it.
 //
 // One case cannot be decided. If the only installation of a home is idle and on a local disk, a
 // second host with this disk looks like the first host with a new ID and a new name. The service
@@ -102,13 +103,15 @@ func (s Survey) Own(h Host, linked ...string) string {
 	for _, fits := range []func(Candidate) bool{
 		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
 		func(c Candidate) bool { return c.Last.Digest == h.Digest },
-		func(c Candidate) bool { return named && c.Last.Name == h.Name },
+		func(c Candidate) bool { return named && c.Last.Name == h.Name && !c.Elsewhere },
 		// An old agent starts on every host of a shared home, and one SSH destination can lead to
 		// several such hosts.
 		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
-		func(c Candidate) bool { return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared },
+		func(c Candidate) bool {
+			return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared && !c.Elsewhere
+		},
 	} {
-		if fit := slices.DeleteFunc(slices.Clone(s), func(c Candidate) bool { return c.Elsewhere || !fits(c) }); len(fit) == 1 {
+		if fit := slices.DeleteFunc(slices.Clone(s), func(c Candidate) bool { return !fits(c) }); len(fit) == 1 {
 			return fit[0].Data
 		}
 	}

@@ -13,6 +13,7 @@ func TestSurveyFindsInstallationOfHost(t *testing.T) {
 		"new ID in a shared home":       {Survey{{Data: a, Last: sameName, Network: true}, {Data: b}}, "", a, a},
 		"adopted before":                {Survey{{Data: a, Last: sameName}, {Data: b, Last: me}}, "", b, b},
 		"another host of the same name": {Survey{{Data: a, Last: sameName, Elsewhere: true}}, a, "", ""},
+		"lock from before a crash":      {Survey{{Data: a, Last: me, Elsewhere: true}}, "", a, a},
 		"two hosts of the same name":    {Survey{{Data: a, Last: sameName}, {Data: b, Last: sameName}}, "", "", ""},
 		"old agent runs here":           {Survey{{Data: a, Here: true}}, "", a, a},
 		"old agent has strayed on NFS":  {Survey{{Data: a, Here: true, Network: true}}, "", "", ""},

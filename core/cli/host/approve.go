@@ -2,13 +2,16 @@ package host
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -85,6 +88,12 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 			return err
 		}
 		did, err = client.Approve(ctx, req)
+	}
+	if err == nil {
+		// A machine without a name suggests its host name with its first check.
+		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
+		old := replacer{p, client, cli.KnownLinks(p), asker(c, func() {})}
+		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)
 	}
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)

@@ -106,6 +106,10 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		}
 		say(w, 200, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: "m_x", Name: "box", Owner: "dana"})
 	})
+	namesake := wire.NewMachineID()
+	mux.HandleFunc("GET "+wire.PathMachines, func(w http.ResponseWriter, _ *http.Request) {
+		say(w, 200, wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: namesake, Name: "box", Owner: "dana"}}})
+	})
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
 	env := map[string]string{"HOME": dir, "SSH_AUTH_SOCK": dir + "/a"}
@@ -127,6 +131,9 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	out, errOut, exit := run("approve", "abcd-efgh", "--yes")
 	if exit != 0 || !strings.Contains(out, "belongs to dana") || !strings.Contains(errOut, "touch your security key") {
 		t.Fatal(exit, out, errOut)
+	}
+	if !strings.Contains(errOut, namesake+" is also named box") {
+		t.Errorf("approve does not report the machine of the same name: %s", errOut)
 	}
 	sig, err := sshsig.Unarmor([]byte(touched.Signature))
 	if err != nil {

@@ -29,10 +29,6 @@ func runRollback(ctx context.Context, e *env, c *command.Call) error {
 	return onMachines(ctx, e, c, cli.RollbackSpec, "rolled back", (*install.Env).Rollback)
 }
 
-func runUninstall(ctx context.Context, e *env, c *command.Call) error {
-	return onMachines(ctx, e, c, cli.UninstallSpec, "uninstalled", (*install.Env).Uninstall)
-}
-
 // deferredEvery is how often fleet retries an update that waits for sessions.
 const deferredEvery = 3 * time.Second
 

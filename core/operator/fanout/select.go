@@ -302,7 +302,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	case ctx.Err() != nil:
 		return Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
-		return Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet install HOST first", f.Hint)
+		return Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return Machine{}, err
 	}

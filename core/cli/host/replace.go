@@ -1,0 +1,79 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// question prints lines, and asks the last one as a question.
+type question func(ctx context.Context, lines ...string) (bool, error)
+
+// asker returns nil if the command must not prompt. It calls pause() before each question.
+func asker(c *command.Call, pause func()) question {
+	if !c.Interactive() || c.WantsJSON() || c.Bool("yes") {
+		return nil
+	}
+	return func(ctx context.Context, lines ...string) (bool, error) {
+		pause()
+		for _, l := range lines[:len(lines)-1] {
+			c.Notef("%s", l)
+		}
+		return confirm(ctx, c, lines[len(lines)-1]+" (yes/no)? ")
+	}
+}
+
+// replacer handles the machines that have the name of a new machine. It runs after the install, so a
+// failed install never costs the old machine.
+type replacer struct {
+	plane  *operator.Plane
+	client *planeclient.Client
+	links  []operator.Link // from before the install, which replaces the link of its destination
+	ask    question        // can be nil
+}
+
+// settle deletes a predecessor of m if the person agrees, and reports all other machines of its name.
+func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
+	for _, old := range cli.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
+		replace := precedes(old, m, o)
+		if replace && r.ask != nil {
+			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane, so that the new one replaces it"); err != nil {
+				return err
+			}
+		} else if replace && !o.Replace {
+			notef("%s; to replace it with the new machine, run: fleet delete %s", old.String(), old.ID)
+			continue
+		}
+		if !replace {
+			notef("%s", old.Advice())
+			continue
+		}
+		if _, err := r.client.Delete(ctx, old.ID); err != nil {
+			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
+		}
+		if _, err := r.plane.RemoveLink(ctx, old.ID); err != nil {
+			return err
+		}
+		notef("deleted the old machine %s", old.ID)
+	}
+	return nil
+}
+
+// precedes reports whether m seems to be a new installation in the place of old. o.Host is "" for a
+// machine that was approved by its code.
+func precedes(old cli.Namesake, m wire.Machine, o install.Options) bool {
+	if old.Owner != m.Owner {
+		return false
+	}
+	if l := old.Link; l != nil && o.Host != "" {
+		return l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope
+	}
+	return o.Name == m.Name && !install.Running(old.Machine)
+}

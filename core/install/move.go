@@ -1,0 +1,94 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+)
+
+// admission says where an installation is admitted, according to its files.
+type admission struct {
+	machine string // "" if there is no credential
+	plane   string // the plane's URL
+	proven  bool   // the credential has worked, and agentd has not heard of a deletion
+}
+
+// admissionScript prints the three fields of an admission, one on each line.
+const admissionScript = `
+m=$(` + machineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
+u=$(sed -n 's/.*"url": *"\([^"]*\)".*/\1/p' "$1/plane.json" 2>/dev/null | head -n 1)
+printf '%s\n' "$m" "$u"
+[ ! -e "$1/row.json" ] || [ -e "$1/revoked" ] || echo proven`
+
+func (r *run) readAdmission(ctx context.Context) (admission, error) {
+	if !r.found.credential {
+		return admission{}, nil
+	}
+	b, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: admissionScript, MaxStdout: 4 << 10})
+	lines := strings.Split(string(b), "\n")
+	if err != nil || len(lines) < 3 || !wire.IsMachineID(lines[0]) {
+		return admission{}, err
+	}
+	return admission{lines[0], printable.Line(lines[1]), lines[2] == "proven"}, nil
+}
+
+// unknownAtPlane reports whether err means that the plane has no such machine, or has deleted it.
+func unknownAtPlane(err error) bool {
+	f := fault.Of(err)
+	return f != nil && (f.Code == wire.CodeDeleted || f.Exit == fault.NotFound)
+}
+
+// mayLeave returns an error if the machine belongs to another plane, unless the person moves it. It
+// runs before the admission, so that a refusal changes nothing.
+func (r *run) mayLeave(ctx context.Context, was admission) error {
+	if !was.proven || was.plane == "" || was.plane == r.PlaneURL {
+		return nil
+	}
+	if _, err := r.Plane.Machine(ctx, was.machine); !unknownAtPlane(err) {
+		return err // nil means that both URLs lead to one plane
+	}
+	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", r.o.Host, was.machine, was.plane)
+	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
+	if !r.o.Replace {
+		return refusal.WithHint("to move it to %s, run the same command with --replace", r.PlaneURL)
+	}
+	if r.Agree == nil {
+		return nil
+	}
+	yes, err := r.Agree(ctx, state+".", "That plane will lose the machine. Its workspaces and sessions stay.", "Move it to "+r.PlaneURL)
+	if err == nil && !yes {
+		return refusal
+	}
+	return err
+}
+
+// withdrawTimeout limits the removal of a machine record after a failure.
+const withdrawTimeout = 15 * time.Second
+
+// withdraw deletes the machine record that a failed install has created, and returns the error of the
+// install. The record stays if it has a future: the machine has checked in or still tries to, a person
+// only needs to start the agent, or another install has taken over. An interrupted install ends at once.
+func (r *run) withdraw(ctx context.Context, cause error) error {
+	f, id := fault.Of(cause), r.admitted.Machine
+	if r.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == "install_running" {
+		return cause
+	}
+	if f.Exit != fault.NotYet {
+		ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
+		defer cancel()
+		row, err := r.Plane.Machine(ctx, id)
+		if err == nil && row.LastCheck == nil {
+			_, err = r.Plane.Delete(ctx, id)
+		}
+		if err == nil || unknownAtPlane(err) {
+			return cause
+		}
+	}
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nthe plane keeps the machine for the next install; to give up, run: fleet delete "+id))
+}

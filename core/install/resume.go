@@ -1,0 +1,147 @@
+package install
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh"
+)
+
+// An upload continues on a new connection if its connection is lost.
+//
+//   - The lock ends with the connection. The upload continues only if the lock file is unchanged,
+//     because then no other installer has changed the installation.
+//   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps the first
+//     blocks that have the right hashes. The step verify checks the result as always (R3).
+//   - The server can still hold the old connection. Its late writes go to a file that has been replaced.
+const (
+	resumeBlock = 256 << 10
+	maxStalls   = 3                // connections in a row that add no block
+	redialFor   = 30 * time.Second // how long the server can refuse a new connection
+	aliveWithin = 5 * time.Second
+)
+
+// sendResuming uploads the archive in f.
+func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how string, err error) {
+	lock, _, lockErr := r.remote.ReadFile(ctx, path.Join(r.dirs.Data, "install.lock"), 0)
+	how, err = r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
+	if r.borrowed || lockErr != nil { // a tryout has no lock
+		return how, err
+	}
+	var best int64
+	for n, stalls := 2, 0; err != nil && ctx.Err() == nil && !r.conn.CheckAlive(aliveWithin); n++ {
+		if stalls == maxStalls {
+			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress on %d connections: %w", maxStalls, err)
+		}
+		r.Notice("upload: the connection was lost; connecting again")
+		if lock, err = r.reconnect(ctx, lock); err != nil {
+			return "", fmt.Errorf("cannot continue the upload after a lost connection: %w", err)
+		}
+		var kept int64
+		if kept, err = r.keepBlocks(ctx, f, size); err == nil && kept < size {
+			rest := io.TeeReader(io.NewSectionReader(f, kept, size-kept), &meter{kept, size, r.Sent})
+			_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{r.archivePath()}, Stdin: rest, StdinSize: size - kept,
+				Timeout: stepTimeout, Body: `cat >> "$1" || { rm -f "$1"; exit 1; }`})
+		}
+		if stalls++; kept > best {
+			best, stalls = kept, 0
+		}
+		how = fmt.Sprintf("%d connections", n)
+	}
+	return how, err
+}
+
+// meter reports the progress of an upload.
+type meter struct {
+	sent, size int64
+	report     func(sent, size int64)
+}
+
+func (m *meter) Write(p []byte) (int, error) {
+	m.sent += int64(len(p))
+	m.report(m.sent, m.size)
+	return len(p), nil
+}
+
+// relockScript takes the lock of the installation in $1 if the lock file still has the content $2. It
+// prints the new content.
+const relockScript = `
+[ "$(cat "$1/install.lock")" = "$2" ] || exit 90
+rm -f "$1/install.lock"
+set -- "$1"
+(` + lockScript + `
+) || exit
+cat "$1/install.lock"`
+
+// reconnect replaces r.conn, and takes over the lock of the old connection. It takes and returns the
+// content of the lock file.
+func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
+	r.conn.Close()
+	for end := time.Now().Add(redialFor); ; {
+		conn, err := r.Connect(ctx, r.o.Host, r.o.SSH, nil)
+		if err == nil {
+			r.conn, r.remote = conn, r.remote.Over(conn)
+			break
+		}
+		if fault.Of(err).Exit != fault.Unreachable || time.Now().After(end) {
+			return nil, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+	// Run refuses a host whose key is not pinned (R2).
+	res, err := r.conn.Run(ctx, ssh.Script{Args: []string{r.dirs.Data, strings.TrimSpace(string(lock))}, Body: relockScript})
+	if err != nil {
+		return nil, err
+	}
+	return res.Stdout, locked(strconv.Itoa(res.Exit))
+}
+
+// keepScript cuts the file $1 after its last right block, and prints the number of blocks. $2 is the
+// size of a block. The input has the hash of one block on each line.
+const keepScript = hashing + `
+umask 077
+cd "${1%/*}" || exit 1
+trap 'rm -f .incoming-block .incoming-kept' EXIT
+true > .incoming-kept || exit 1
+n=0
+while read -r sum && dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/dev/null && echo "$sum  .incoming-block" | check_sums; do
+  cat .incoming-block >> .incoming-kept || exit 1
+  n=$((n + 1))
+done
+mv -f .incoming-kept "$1" && echo "$n"`
+
+// keepBlocks returns how many bytes at the start of the archive are right on the machine. It removes
+// the rest.
+func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, error) {
+	const maxBlocks = 1000 // their hashes fit into the input of a script
+	var sums []byte
+	blocks := min(size/resumeBlock, maxBlocks)
+	for i := range blocks {
+		h := sha256.New()
+		if _, err := io.Copy(h, io.NewSectionReader(f, i*resumeBlock, resumeBlock)); err != nil {
+			return 0, fmt.Errorf("cannot read artifact: %w", err)
+		}
+		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
+	}
+	out, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.archivePath(), strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
+	if err != nil {
+		return 0, err
+	}
+	n, err := strconv.ParseInt(strings.TrimSpace(string(out)), 10, 64)
+	if err != nil || n < 0 || n > blocks {
+		return 0, fmt.Errorf("the machine reports %.20q uploaded blocks of %d", out, blocks)
+	}
+	return n * resumeBlock, nil
+}
