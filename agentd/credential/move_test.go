@@ -56,7 +56,7 @@ func rootPEM(t testing.TB, isCA bool) string {
 func signed(t testing.TB, by ssh.Signer, namespace string, st wire.Statement) *wire.Material {
 	t.Helper()
 	st.Schema = wire.SchemaStatement
-	st.SignedAt = wire.Time{Time: time.Unix(1, 0).UTC()}
+	st.SignedAt = wire.HashedTime{Time: time.Unix(1, 0).UTC()}
 	b, err := json.Marshal(st)
 	if err != nil {
 		t.Fatal(err)

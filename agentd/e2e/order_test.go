@@ -113,7 +113,7 @@ func (m *machine) signed(p *orderPlane, a order.Address, key ssh.Signer, id, scr
 	m.t.Helper()
 	now := time.Now()
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: p.Machine, Audience: a.Audience, Recipient: a.Recipient,
-		Argv: []wire.Exact{"sh", "-c", wire.Exact(script)}, SignedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
+		Argv: []wire.Exact{"sh", "-c", wire.Exact(script)}, SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
 	if change != nil {
 		change(o)
 	}

@@ -238,7 +238,7 @@ func (j *Journal) Start(o *wire.Order, lane, session string, now time.Time) erro
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, Lane: lane, Alone: o.Alone, Replaces: o.Replaces,
-		SignedAt: o.SignedAt, ExpiresAt: o.ExpiresAt}
+		SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	if err := j.save(); err != nil {
 		delete(j.orders, n)
 		return err

@@ -94,7 +94,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 			life = 10 * 24 * time.Hour
 		}
 		o := w.newOrder("o"+strconv.Itoa(i), life)
-		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: o.SignedAt, ExpiresAt: o.ExpiresAt}
+		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	}
 	o := w.newOrder("new", 3*24*time.Hour)
 	if got := code(j.Check(o, w.now)); got != wire.OrderJournalFull {

@@ -173,7 +173,7 @@ func (w *world) sign(o *wire.Order) (sealed []byte) {
 
 func (w *world) newOrder(id string, life time.Duration) *wire.Order {
 	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.Address.Recipient,
-		Argv: []wire.Exact{"true"}, SignedAt: wire.Time{Time: w.now}, ExpiresAt: wire.Time{Time: w.now.Add(life)}}
+		Argv: []wire.Exact{"true"}, SignedAt: wire.HashedTime{Time: w.now}, ExpiresAt: wire.HashedTime{Time: w.now.Add(life)}}
 }
 
 // boot starts agentd.

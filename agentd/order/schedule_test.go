@@ -127,7 +127,7 @@ func (p *honestPlane) submit(id string) {
 		return
 	}
 	p.note("submit %s, alone %t, workspace %q, expires %v", id, o.Alone, o.Workspace, o.ExpiresAt)
-	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, Lane: lane, ExpiresAt: o.ExpiresAt}
+	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, Lane: lane, ExpiresAt: wire.Time(o.ExpiresAt)}
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
 }
 

@@ -137,7 +137,7 @@ type moveRun struct{ *rotating }
 func (g *moveRun) sign(version int64, url string) *rotation.Signing {
 	g.r.Helper()
 	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.place.Own(), URL: url,
-		SignedAt: wire.Time{Time: time.Now()}})
+		SignedAt: wire.HashedTime{Time: time.Now()}})
 	g.must(err)
 	sig, err := artifact.Sign(b, dana, wire.NamespaceMaterial)
 	g.must(err)

@@ -103,7 +103,7 @@ func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
 	ran, stop := w.root+"/ran", w.root+"/stop"
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: "job", Machine: w.show("box").ID, Audience: address.Audience, Recipient: address.Recipient,
 		Argv:     []wire.Exact{"sh", "-c", wire.Exact("echo run >>" + ran + "; until [ -e " + stop + " ]; do sleep 0.05; done; exit 3")},
-		TimeoutS: int64(patience.Seconds()), SignedAt: wire.Time{Time: time.Now()}, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	text, err := o.Text()
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 	for name, line := range map[string]string{
 		"version": "version", "version-json": "version --json",
 		"whoami-json": "whoami --json",
-		"ls":          "ls", "ls-json": "ls --json", "ls-jsonl": "ls --jsonl", "ls-none": "ls --presence absent -l env=prod --json",
+		"ls":          "ls", "ls-json": "ls --json", "ls-jsonl": "ls --jsonl", "ls-json-and-jsonl": "ls --json --jsonl", "ls-none": "ls --presence absent -l env=prod --json",
 		"ls-selector": "ls -l env=prod", "ls-usage": "ls --presence gone", "ls-watch-json": "ls --watch --json --presence present",
 		"show": "show web-1", "show-blocked": "show web-w", "show-never": "show " + idNew, "show-json": "show --json web-1",
 		"show-deleted": "show " + idGone, "show-deleted-json": "show " + idGone + " --json",

@@ -81,7 +81,7 @@ func linkGrid(all []operator.Link, now time.Time) *grid {
 	g := &grid{head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, flex: []int{0, 1, 4}}
 	for _, l := range all {
 		when, sh := "-", bad
-		if at, err := time.Parse(time.RFC3339Nano, l.At); err == nil {
+		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
 			when = age(now.Sub(at))
 		}
 		if l.Last == "ok" || l.Last == "" {

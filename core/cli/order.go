@@ -114,7 +114,7 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 	}
 	now = now.UTC().Truncate(time.Millisecond) // the signed text contains times in milliseconds
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: c.String("id"), Workspace: req.Workspace, Dir: req.Dir, Replaces: c.String("replaces"), Alone: c.Bool("alone"),
-		TimeoutS: int64((c.Span("timeout") + time.Second - 1) / time.Second), SignedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(expires)}}
+		TimeoutS: int64((c.Span("timeout") + time.Second - 1) / time.Second), SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(expires)}}
 	for _, a := range req.Argv {
 		o.Argv = append(o.Argv, wire.Exact(a))
 	}

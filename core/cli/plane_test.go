@@ -86,7 +86,7 @@ func chain(n int) []wire.AuditEntry {
 	var out []wire.AuditEntry
 	prev := strings.Repeat("0", 64)
 	for i := range n {
-		e := wire.AuditEntry{Seq: uint64(i + 1), At: *at("2026-01-02T03:04:05Z"), Actor: "person:dana", Action: "machine.rename",
+		e := wire.AuditEntry{Seq: uint64(i + 1), At: wire.HashedTime(*at("2026-01-02T03:04:05Z")), Actor: "person:dana", Action: "machine.rename",
 			Subject: "machine:" + idWeb, Detail: map[string]string{"to": fmt.Sprintf("web-%d", i+1), "from": "box"}, Prev: prev}
 		e = seal(e)
 		out, prev = append(out, e), e.Hash

@@ -41,7 +41,7 @@ func also(c *command.Call) (urls []string, err error) {
 // sign creates a statement and lets fleet-host sign it.
 func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
-	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.what, Version: r.Next, Planes: r.Planes, SignedAt: wire.Time{Time: now.UTC().Truncate(time.Second)}}
+	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.what, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
 	if s.what == wire.MaterialURL {
 		st.URL = value
 	} else {

@@ -219,6 +219,11 @@ func (c *Call) File(name string) string {
 	return filepath.Join(c.dir, name)
 }
 
+// Bool returns the value of a flag. --jsonl turns --json off, so that no command mixes both formats.
+func (c *Call) Bool(name string) bool {
+	return c.Context.Bool(name) && (name != "json" || !c.Context.Bool("jsonl"))
+}
+
 // WantsJSON reports whether --json or --jsonl is set.
 func (c *Call) WantsJSON() bool { return c.Bool("json") || c.Bool("jsonl") }
 

@@ -148,7 +148,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	}
 	err = r.Links.SaveLink(ctx, operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(),
 		Account: r.facts.User, DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(),
-		Artifact: r.version, Last: "ok", At: time.Now().UTC().Format(time.RFC3339), Audience: id.OrderAudience})
+		Artifact: r.version, Last: "ok", At: wire.TimeTextOf(time.Now()), Audience: id.OrderAudience})
 	if note := r.o.NotApplied(row); note != "" {
 		return false, row.Name + "; " + note, err
 	}

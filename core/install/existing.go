@@ -166,7 +166,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return operator.Link{}, err
 	}
 	l := operator.Link{Machine: row.ID, Name: row.Name, Host: hostArg, SSHArgs: flags.Args(), Account: r.facts.User,
-		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Artifact: r.found.current, Last: "ok", At: time.Now().UTC().Format(time.RFC3339)}
+		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Artifact: r.found.current, Last: "ok", At: wire.TimeTextOf(time.Now())}
 	if r.record != nil {
 		l.Manager = r.record.Manager
 	}

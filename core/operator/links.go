@@ -9,23 +9,24 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
 )
 
 // Link records the SSH destination of a machine. The plane never learns it.
 type Link struct {
-	Machine  string   `json:"machine"`
-	Name     string   `json:"name"` // the last known name of the machine
-	Host     string   `json:"host"` // as the person typed it
-	SSHArgs  []string `json:"ssh_args,omitempty"`
-	Account  string   `json:"account"`
-	DataDir  string   `json:"data_dir"`
-	Runtime  string   `json:"runtime_dir"`
-	Scope    string   `json:"scope"`
-	Manager  string   `json:"service_manager"`
-	Artifact string   `json:"artifact"`       // content hash of the version last installed
-	Last     string   `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	At       string   `json:"at,omitempty"`   // time of Last, RFC 3339
-	Audience string   `json:"audience,omitempty"`
+	Machine  string        `json:"machine"`
+	Name     string        `json:"name"` // the last known name of the machine
+	Host     string        `json:"host"` // as the person typed it
+	SSHArgs  []string      `json:"ssh_args,omitempty"`
+	Account  string        `json:"account"`
+	DataDir  string        `json:"data_dir"`
+	Runtime  string        `json:"runtime_dir"`
+	Scope    string        `json:"scope"`
+	Manager  string        `json:"service_manager"`
+	Artifact string        `json:"artifact"`       // content hash of the version last installed
+	Last     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
+	At       wire.TimeText `json:"at,omitempty"`   // time of Last, RFC 3339
+	Audience string        `json:"audience,omitempty"`
 }
 
 type linkFile struct {

@@ -79,11 +79,11 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	if err != nil {
 		return nil, err
 	}
-	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: o.ExpiresAt, Sealed: sealed}
+	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
 	// The digest of the content leaves out these fields, because they can differ if the same order is
 	// submitted twice.
 	same := *o
-	same.SignedAt, same.ExpiresAt, same.Recipient = wire.Time{}, wire.Time{}, ""
+	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
 	b, err := json.Marshal(same)
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ func example(t testing.TB) (*Key, Address, *wire.Order) {
 	return k, Address{strings.Repeat("a1", 32), k.Recipient()}, &wire.Order{Schema: wire.SchemaOrderText, ID: "nightly-1",
 		Machine: "m_" + strings.Repeat("a", 26), Audience: strings.Repeat("a1", 32), Recipient: k.Recipient(), Argv: []wire.Exact{"tar", "-c", "\xff\x01 é"},
 		Env: map[string]wire.Exact{"K": "a=b\xfe"}, Input: []byte("x\x00y"), Workspace: "site", Replaces: "nightly",
-		SignedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
+		SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
 }
 
 func TestMachineReadsExactlyTheSignedText(t *testing.T) {

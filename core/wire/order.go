@@ -53,8 +53,8 @@ type Order struct {
 	Replaces string `json:"replaces,omitempty"`
 	Alone    bool   `json:"alone,omitempty"` // the order waits until nothing else runs on the machine; while it runs, no other session or order starts
 
-	SignedAt  Time `json:"signed_at"`
-	ExpiresAt Time `json:"expires_at"` // the machine must claim the order before this time
+	SignedAt  HashedTime `json:"signed_at"`
+	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }
 
 // Errors of Order.Check.

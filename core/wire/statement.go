@@ -34,10 +34,10 @@ type Statement struct {
 	Version int64 `json:"version"`
 	// Planes are the current URLs of the plane that the statement is for. A machine
 	// with another plane ignores the statement.
-	Planes   []string `json:"planes"`
-	URL      string   `json:"url,omitempty"`       // set only if Kind is MaterialURL
-	RootsPEM string   `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots, in PEM
-	SignedAt Time     `json:"signed_at"`
+	Planes   []string   `json:"planes"`
+	URL      string     `json:"url,omitempty"`       // set only if Kind is MaterialURL
+	RootsPEM string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots, in PEM
+	SignedAt HashedTime `json:"signed_at"`
 }
 
 // HighestVersion returns the highest version that a person signs at the time t: the number of

@@ -9,7 +9,7 @@ import (
 
 func statement() Statement {
 	return Statement{Schema: SchemaStatement, Kind: MaterialURL, Version: 2, Planes: []string{"https://a.example"}, URL: "https://b.example:8443",
-		SignedAt: Time{Time: time.Unix(1, 0).UTC()}}
+		SignedAt: HashedTime{Time: time.Unix(1, 0).UTC()}}
 }
 
 // A signed text has only one meaning, so a statement has a single form and no unknown
@@ -39,7 +39,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 	for name, change := range map[string]func(*Statement){
 		"gate":          func(s *Statement) { s.Kind = MaterialGate },
 		"no version":    func(s *Statement) { s.Version = 0 },
-		"no time":       func(s *Statement) { s.SignedAt = Time{} },
+		"no time":       func(s *Statement) { s.SignedAt = HashedTime{} },
 		"no planes":     func(s *Statement) { s.Planes = nil },
 		"plane twice":   func(s *Statement) { s.Planes = append(s.Planes, s.Planes[0]) },
 		"plane's path":  func(s *Statement) { s.Planes[0] += "/" },

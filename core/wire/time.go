@@ -1,11 +1,13 @@
 package wire
 
 import (
+	"encoding/json"
 	"fmt"
 	"time"
 )
 
-// Time is a time in a document: RFC 3339 in UTC, with at most milliseconds.
+// Time is a time in a document: RFC 3339 in UTC, with exactly three digits after the second, so that
+// times sort as text.
 type Time struct{ time.Time }
 
 // TimeOf returns t as a field that can be null. The zero time becomes null.
@@ -16,10 +18,13 @@ func TimeOf(t time.Time) *Time {
 	return &Time{t}
 }
 
-const timeLayout = "2006-01-02T15:04:05.999Z"
+const (
+	timeLayout  = "2006-01-02T15:04:05.000Z"
+	shortLayout = "2006-01-02T15:04:05.999Z"
+)
 
-// String returns the time as it is in JSON, without quotes.
-func (t Time) String() string { return t.UTC().Format(timeLayout) }
+// String returns the time for people, without zeros at the end of the fraction.
+func (t Time) String() string { return t.UTC().Format(shortLayout) }
 
 // MarshalJSON implements json.Marshaler.
 func (t Time) MarshalJSON() ([]byte, error) {
@@ -40,4 +45,34 @@ func (t *Time) UnmarshalJSON(b []byte) error {
 	}
 	t.Time = v
 	return nil
+}
+
+// HashedTime is a time in a text that is hashed or signed. Its JSON has no zeros at the end of the
+// fraction. This form must never change, because every version encodes such a text again to compute
+// its hash.
+type HashedTime struct{ time.Time }
+
+// String is like Time.String.
+func (t HashedTime) String() string { return Time(t).String() }
+
+// MarshalJSON implements json.Marshaler.
+func (t HashedTime) MarshalJSON() ([]byte, error) {
+	return []byte(t.UTC().Format(`"` + shortLayout + `"`)), nil
+}
+
+// UnmarshalJSON is like Time.UnmarshalJSON.
+func (t *HashedTime) UnmarshalJSON(b []byte) error { return (*Time)(t).UnmarshalJSON(b) }
+
+// TimeText is a time in a file that must open even if the time is malformed.
+type TimeText string
+
+// TimeTextOf returns t as text.
+func TimeTextOf(t time.Time) TimeText { return TimeText(t.UTC().Format(timeLayout)) }
+
+// MarshalJSON writes an RFC 3339 time as Time does, and other text unchanged.
+func (t TimeText) MarshalJSON() ([]byte, error) {
+	if at, err := time.Parse(time.RFC3339, string(t)); err == nil {
+		t = TimeTextOf(at)
+	}
+	return json.Marshal(string(t))
 }

@@ -31,7 +31,7 @@ func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 	entry := wire.AuditEntry{
 		Seq: head.Seq + 1,
 		// The hash covers the wire format, which has a precision of milliseconds.
-		At:      wire.Time{Time: e.At.UTC().Truncate(time.Millisecond)},
+		At:      wire.HashedTime{Time: e.At.UTC().Truncate(time.Millisecond)},
 		Actor:   e.Actor,
 		Action:  e.Action,
 		Subject: e.Subject,

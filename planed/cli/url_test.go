@@ -32,7 +32,7 @@ func begins(t *testing.T, key ssh.Signer, namespace string, st wire.Statement) w
 
 func (p *plane) moves(version int64, url string) wire.Statement {
 	return wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{p.url}, URL: url,
-		SignedAt: wire.Time{Time: time.Now().UTC().Truncate(time.Second)}}
+		SignedAt: wire.HashedTime{Time: time.Now().UTC().Truncate(time.Second)}}
 }
 
 func refusedWith(t *testing.T, err error, code, words string) {

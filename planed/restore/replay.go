@@ -27,7 +27,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 	if !c.met {
 		switch {
 		case e.Seq == c.head.Seq && e.Hash == c.head.Hash:
-			c.met, c.at = true, &e.At
+			c.met, c.at = true, new(wire.Time(e.At))
 			return nil
 		case e.Seq == c.head.Seq:
 			return fmt.Errorf("entry %d differs from the one in the backup: the log belongs to another plane, or was cut off before this entry and then continued", e.Seq)
@@ -40,7 +40,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 	if err != nil {
 		return err
 	}
-	c.head, c.at = head, &e.At
+	c.head, c.at = head, new(wire.Time(e.At))
 	c.entries = append(c.entries, e)
 	return nil
 }

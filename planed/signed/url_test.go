@@ -31,7 +31,7 @@ const (
 func statement(t *testing.T, version int64, url string) *rotation.Signing {
 	t.Helper()
 	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{placeA, placeB}, URL: url,
-		SignedAt: wire.Time{Time: t0}})
+		SignedAt: wire.HashedTime{Time: t0}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -202,7 +202,7 @@ func (p *plane) link(ctx context.Context, getenv func(string) string, name, host
 		return err
 	}
 	return st.SaveLink(ctx, operator.Link{Machine: p.machines[name].id, Name: name, Host: host, Account: "ops", Scope: "user", Manager: "systemd",
-		Last: "ok", At: wire.Time{Time: time.Now()}.String()})
+		Last: "ok", At: wire.TimeTextOf(time.Now())})
 }
 
 // check sends one check with the given body for the machine.

@@ -25,6 +25,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
 )
 
 // Place identifies a server for its pins: the name of its host key (HostKeyAlias, host,
@@ -54,11 +55,11 @@ const (
 
 // Pin is one confirmed key.
 type Pin struct {
-	Type        string `json:"type"` // for example ssh-ed25519
-	Key         string `json:"key"`  // the wire format in base64
-	Fingerprint string `json:"fingerprint"`
-	By          string `json:"by"`
-	At          string `json:"at"`
+	Type        string        `json:"type"` // for example ssh-ed25519
+	Key         string        `json:"key"`  // the wire format in base64
+	Fingerprint string        `json:"fingerprint"`
+	By          string        `json:"by"`
+	At          wire.TimeText `json:"at"`
 }
 
 // Entry has the pins of one Place.
@@ -123,7 +124,7 @@ func (s *Store) Pins(p Place) ([]Pin, error) {
 // Pin.By).
 func (s *Store) Set(ctx context.Context, p Place, key ssh.PublicKey, by string) error {
 	pin := Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()),
-		Fingerprint: ssh.FingerprintSHA256(key), By: by, At: time.Now().UTC().Format(time.RFC3339)}
+		Fingerprint: ssh.FingerprintSHA256(key), By: by, At: wire.TimeTextOf(time.Now())}
 	return s.update(ctx, func(f *pinFile) error {
 		f.drop(p)
 		f.Entries = append(f.Entries, Entry{Name: p.Name, Chain: p.Chain, Keys: []Pin{pin}})
