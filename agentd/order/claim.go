@@ -16,8 +16,11 @@ type busy struct {
 	have   []string        // the IDs of these orders, for wire.OrderClaim.Have
 	lanes  map[string]bool // the lanes of these orders (see wire.OrderSubmission)
 	alone  bool            // one of these orders must run alone
+	// unreported means that the plane has not heard yet why an order did not start.
+	unreported bool
 }
 
+// busy reads everything under one lock, because an order can leave r.starting at any moment.
 func (r *Runner) busy() busy {
 	b := busy{lanes: map[string]bool{}}
 	machine := r.Gate.Machine()
@@ -31,13 +34,14 @@ func (r *Runner) busy() busy {
 			b.have = append(b.have, n.ID)
 		}
 	}
-	for n, e := range r.orders() {
-		if e.State == wire.OrderRunning {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	b.unreported = len(r.answers) > 0
+	for n, e := range r.Journal.Orders() {
+		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
 			add(n, e.Lane, e.Alone)
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	for n, s := range r.starting {
 		add(n, s.lane, s.alone)
 	}
@@ -59,9 +63,14 @@ func (r *Runner) mayClaim() bool {
 
 // claim asks the plane for one order, and starts it.
 func (r *Runner) claim(ctx context.Context, p Plane) error {
+	b := r.busy()
+	if b.unreported {
+		// A start has failed since the last report. The plane would hand that order out again, and then
+		// ignore the report about the earlier claim.
+		return nil
+	}
 	r.announced.Store(false) // reset it before the request, so that an announcement during the request is not lost
 	r.Journal.Forget(r.Now())
-	b := r.busy()
 	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.lanes)), Idle: b.orders == 0 && r.Sessions.Idle()})
 	if rejected(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil

@@ -168,3 +168,42 @@ func TestRunnerReportsAgainAfterNextCheck(t *testing.T) { // R19, R38
 		}
 	})
 }
+
+// slowReports is a plane that calls during() while it answers a report.
+type slowReports struct {
+	*recorder
+	during func()
+}
+
+func (p slowReports) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+	p.during()
+	return p.recorder.ReportOrder(ctx, id, r)
+}
+
+// noWorkspace starts no session.
+type noWorkspace struct{ Sessions }
+
+func (noWorkspace) Start(context.Context, *wire.Order, string, func() error) error {
+	return refused(wire.OrderWorkspaceMissing)
+}
+
+func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
+	w, p := newWorld(t, 0), &recorder{}
+	w.rng = nil
+	w.boot()
+	for _, id := range []string{"a", "b", "c"} {
+		p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
+	}
+	// The start of an order fails when the next start begins, or during a report.
+	pending := func() {}
+	w.r.spawn = func(start func()) { pending(); pending = sync.OnceFunc(start) }
+	w.r.Sessions = noWorkspace{w}
+	w.r.Checked(true)
+	if err := w.r.exchange(t.Context(), slowReports{p, func() { pending() }}); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"claim have 0", "claim have 1", "a refused", "b refused", "claim have 0"}
+	if got := p.take(); !slices.Equal(got, want) {
+		t.Errorf("the requests are %q, want %q", got, want)
+	}
+}
