@@ -131,6 +131,8 @@ type Options struct {
 // run is one install, update, rollback or uninstall in progress.
 type run struct {
 	*Env
+	removes bool // the run is an uninstall
+
 	o        Options
 	doc      *wire.Install
 	config   *sshconfig.Config

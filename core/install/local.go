@@ -29,6 +29,8 @@ type Local struct {
 	Launch func(ctx context.Context, name string) (register.Manager, error)
 	Report func(wire.Step)
 	Notef  func(format string, args ...any)
+
+	removes bool // see run.removes
 }
 
 // with locks and reads the installation, and then calls do().
@@ -36,7 +38,7 @@ func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, er
 	e := &Env{Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}, Open: l.openAgent}
 	e.Notef = l.Notef
 	r := &run{Env: e, doc: &wire.Install{Schema: wire.SchemaInstall, Steps: []wire.Step{}}, dirs: l.Dirs,
-		scope: place.User, lockOwner: os.Getpid(), ownSession: l.Session}
+		scope: place.User, lockOwner: os.Getpid(), ownSession: l.Session, removes: l.removes}
 	defer r.close()
 	err := r.step(ctx, "lock", func(ctx context.Context) (bool, string, error) { return false, "", r.existingHere(ctx) })
 	if err == nil {
@@ -128,11 +130,13 @@ func (r *run) copyArchive(ctx context.Context) error {
 
 // CheckUninstall returns the error with which Uninstall would refuse. It removes nothing.
 func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	l.removes = true
 	return l.with(ctx, func(r *run) error { return r.mayUninstall(ctx, acceptLostWork) })
 }
 
 // Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
 func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	l.removes = true
 	return l.with(ctx, func(r *run) error {
 		if err := r.mayUninstall(ctx, acceptLostWork); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
 )
 
 // lockScript creates $1/install.lock for the shell that runs it. The lock contains the shell's
@@ -24,6 +25,9 @@ import (
 // replaces the lock with its own. It then removes the link. A slow shell that read the old lock can
 // now create the link again. It therefore reads the lock once more, sees that the lock has changed,
 // and starts again.
+//
+// The exit status is 90 if a living process has the lock, and 92 if the lock is free but the disk has
+// no room for it.
 const lockScript = `
 umask 077
 started() {
@@ -38,12 +42,19 @@ started() {
   fi
 }
 says() { cat "$1" 2>/dev/null && echo .; }
+lives() { [ "$2" = "$boot" ] && now=$(started "$1") && [ "${3:-$now}" = "$now" ]; }
 l=$1/install.lock
 boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null || echo boot)
 me=$(echo "${2:-$$}" "$boot" $(started "${2:-$$}"))
 t=$l.$$
-echo "$me" > "$t" || exit 1
 trap 'rm -f "$t"' EXIT
+if ! echo "$me" > "$t"; then
+  [ -w "$1" ] || exit 1
+  set -- $(cat "$l" 2>/dev/null)
+  [ "$*" = "$me" ] && exit 0
+  lives "$@" && exit 90
+  exit 92
+fi
 at=$l
 for try in 1 2 3 4 5 6 7 8 9; do
   if ln "$t" "$at" 2>/dev/null; then
@@ -62,7 +73,7 @@ for try in 1 2 3 4 5 6 7 8 9; do
   [ -n "$held" ] || { at=$l; continue; }
   set -- ${held%.}
   [ "$*" = "$me" ] && exit 0
-  if [ "$2" = "$boot" ] && now=$(started "$1") && [ "${3:-$now}" = "$now" ]; then exit 90; fi
+  lives "$@" && exit 90
   at=$l.after.$1.$2.$3
 done
 exit 91`
@@ -78,8 +89,8 @@ func (r *run) lock(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case res.Exit == 90:
-		return locked("90")
+	case res.Exit == 90, res.Exit == 92:
+		return locked(fmt.Sprint(res.Exit))
 	case res.Exit != 0:
 		return fmt.Errorf("cannot lock the data directory on the machine: %w", res.Err())
 	}
@@ -131,6 +142,9 @@ func locked(exit string) error {
 		return nil
 	case "90":
 		return fault.New(fault.Refused, "install_running", "another install for this account is running on the machine").WithHint("wait for it to end, then run this again")
+	case "92":
+		return fault.New(fault.Failure, wire.CodeDiskFull, "cannot lock the data directory on the machine: the disk is full, or the account is over its quota").
+			WithHint("delete files on the machine, then run this again")
 	}
 	return fmt.Errorf("cannot lock the data directory on the machine: exit status %s", exit)
 }
@@ -146,6 +160,9 @@ func (r *run) waitForLock(ctx context.Context) (err error) {
 			r.unlock, err = r.lockInOwnShell(ctx)
 		} else {
 			err = r.lock(ctx)
+		}
+		if err != nil && r.removes && fault.Of(err).Code == wire.CodeDiskFull {
+			return nil // an uninstall frees space, and no other install can take the lock before that
 		}
 		if err == nil || fault.Of(err).Code != "install_running" || time.Now().After(end) {
 			return err

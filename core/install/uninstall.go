@@ -20,7 +20,8 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err != nil {
 		return doc, err
 	}
-	r, err := e.existing(ctx, l, flags, doc)
+	r := &run{Env: e, o: Options{Host: l.Host, SSH: flags, Manager: "auto"}, doc: doc, link: l, removes: true}
+	err = r.existing(ctx)
 	switch {
 	case err != nil && (fault.Of(err).Code == "not_installed" || fault.Of(err).Code == "row_mismatch"):
 		r = nil // the machine has no installation there, and the installation of another machine must stay
