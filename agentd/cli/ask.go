@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	ufcli "github.com/urfave/cli/v2"
@@ -176,7 +177,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 	switch {
 	case s.PID != 0 && !s.Probed:
 		w.Println("readiness   not probed yet")
-	case s.PID != 0 && len(s.Blockers) == 0:
+	case s.PID != 0 && !slices.ContainsFunc(s.Blockers, wire.Blocker.Blocks):
 		w.Println("readiness   ready")
 	}
 	for _, b := range s.Blockers {

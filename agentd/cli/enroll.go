@@ -94,6 +94,7 @@ type enrolling struct {
 	account  account.Account
 	signers  artifact.Signers
 	proxy    proxyPlan
+	deleted  string // the ID of the installed machine, if the plane says that it was deleted
 	doc      enrollDoc
 }
 
@@ -123,11 +124,15 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	if err != nil {
 		return err
 	}
+	e.proxy = planProxy(ctx, c, e.dirs, choice)
+	if machine != "" && e.askWhetherDeleted(ctx) {
+		e.Notef("the plane has deleted %s, so this machine needs a new approval", machine)
+		machine, e.deleted = "", machine
+	}
 	signers, err := e.readSigners(machine != "")
 	if err != nil {
 		return err
 	}
-	e.proxy = planProxy(ctx, c, e.dirs, choice)
 	roots := planeclient.SystemRoots
 	if pin := c.String("ca-pin"); pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
@@ -323,7 +328,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
-	if machine != "" {
+	if machine != "" && machine != e.deleted {
 		e.doc.Machine = machine
 		e.Notef("this machine is already admitted as %s", machine)
 		return e.writeSigners(signers)
@@ -354,7 +359,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err := e.writeSigners(signers); err != nil {
 		return err
 	}
-	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.Bool("replace")); err != nil {
+	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.Bool("replace") || machine != ""); err != nil {
 		return err
 	}
 	// An agent can already be running if its machine was deleted and is enrolled again. Tell it to

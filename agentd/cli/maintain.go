@@ -95,6 +95,9 @@ func maintainFrom(ctx context.Context, c *command.Call, d place.Dirs, dir string
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins),
 		append([]string{"maintain", "--data", d.Data, "--runtime", d.Runtime, "--session", c.Getenv(sessionEnv)}, args...)...)
+	if in, ok := c.Stdin.(*os.File); ok {
+		cmd.Stdin = in // the bundle can be /dev/stdin
+	}
 	if !c.WantsJSON() {
 		cmd.Stderr = c.Stderr.Raw() // fleet-plugins escapes its output
 	}

@@ -42,16 +42,24 @@ func (c console) gets(name string, b signedBuild) {
 	c.types("sha256sum "+name, 0, strings.Replace(sum, file, name, 1))
 }
 
-// joins enrolls the host with fleet-join.sh, and records its address for orders.
-func (c console) joins(name, flags string) {
+// asksToJoin starts fleet-join.sh. It returns the code, and a channel for the result of the script.
+func (c console) asksToJoin(flags string) (string, <-chan error) {
 	c.t.Helper()
-	c.gets("fleet-join.sh", signedBuild{})
+	c.types("rm -f enroll.out", 0, "")
 	done := make(chan error, 1)
 	go func() { // this goroutine ends with the command, or with the test
 		_, err := c.h.Exec(c.t.Context(), c.account, "sh", "-c", "cd; sh fleet-join.sh --jsonl "+flags+" >enroll.out 2>enroll.err")
 		done <- err
 	}()
-	c.must("fleet", "approve", c.enrollStatus(c.h, c.account, "waiting").Code, "--yes", "--name", name)
+	return c.enrollStatus(c.h, c.account, "waiting").Code, done
+}
+
+// joins enrolls the host with fleet-join.sh, and records its address for orders.
+func (c console) joins(name, flags string) {
+	c.t.Helper()
+	c.gets("fleet-join.sh", signedBuild{})
+	code, done := c.asksToJoin(flags)
+	c.must("fleet", "approve", code, "--yes", "--name", name)
 	if err := <-done; err != nil {
 		c.t.Fatalf("%v: %s", err, c.sh(c.h, c.account, "cat ~/enroll.err"))
 	}
@@ -84,7 +92,9 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("$agentd logs -n 1 | wc -l", 0, "1\n")
 	dana.types("chmod 0 "+dataGlob+"/signers; $agentd probe", 0, "signers_unreadable")
 	dana.types("chmod 600 "+dataGlob+"/signers; $agentd probe --json", 0, `"probed": true`)
-	dana.types("$agentd update fleet-join.sh", 0, "already runs")
+	dana.types("$agentd probe", 0, "readiness   ready") // the small home causes a warning
+	dana.types("cat fleet-join.sh | $agentd update /dev/stdin", 0, "already runs")
+	dana.types(`head -n 80 fleet-join.sh | sed 's/$/\r/' >crlf.sh; sh crlf.sh`, 9, "binary mode")
 	dana.types("$agentd update enroll.out", 9, "is not a bundle")
 	dana.types("head -c 1000000 fleet-join.sh >cut.sh; $agentd update cut.sh", 9, "incomplete")
 
@@ -131,6 +141,24 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("sh fleet-join.sh", 0, "the agent keeps version 900.0.0")
 	dana.runsBuild(next)
 
+	// A workspace appears after an order has started an uninstall. The agent stays, and runs orders again.
+	records := "d=$(echo " + dataGlob + ")/workspaces/.records; "
+	dana.orders("box", records+`"$FLEET_AGENTD" uninstall && mkdir -p $d && echo {} | tee $d/task.json`, 0)
+	dana.orders("box", records+"rm $d/task.json", 0)
+	dana.types("$agentd logs", 0, "the uninstall that an order started has failed: code=work_left")
+
+	// A deleted machine can ask again at once. Only an approval replaces its signers.
+	signers := dana.types("$agentd signers ls", 0, "colleague")
+	w.must("fleet", "delete", "box")
+	code, done := dana.asksToJoin("--signers key.pub")
+	w.must("fleet", "deny", code)
+	if err := <-done; err == nil {
+		t.Error("a denied enrollment has succeeded")
+	}
+	dana.types("$agentd signers ls", 0, signers)
+	dana.joins("box", "")
+	dana.types("$agentd signers ls | grep colleague", 1, "")
+
 	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 0, "--alone")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
 	w.nothing(h, "dana", "ls -d ~/.local/share/fleet-agent ~/.config/systemd/user/fleet* /run/user/*/fleet* /tmp/fleet-* 2>/dev/null; ps -u dana -o comm= | grep -e agentd -e fleet")
@@ -144,9 +172,12 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 
 	// A directory that a person chose can contain other files, and stays.
 	own := console{w, h, "dana", "/home/dana/own"}
-	own.types("rm enroll.out; mkdir -m 700 own && echo kept >own/notes", 0, "")
+	own.types("mkdir -m 700 own && echo kept >own/notes", 0, "")
 	own.joins("own", "--data own --service-manager plain")
 	own.orders("own", `"$FLEET_AGENTD" update next.sh`, 0)
-	own.types("$agentd uninstall && cat own/notes", 0, "kept")
+	// A full disk prevents an update, but no uninstall.
+	w.sh(h, "root", "mount -o remount,size=$(($(df -k --output=used /home/dana | tail -n 1) + 1024))k /home/dana")
+	own.types("cat /dev/zero >filler; $agentd update fleet-join.sh", 1, "the disk is full")
+	own.types("cat /dev/zero >>filler; $agentd uninstall && cat own/notes", 0, "kept")
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep agentd")
 }

@@ -2,6 +2,10 @@
 # This file installs the fleet agent on this machine, or updates an installed agent.
 # Usage: sh FILE [flags of agentd enroll]
 # `fleet artifact bundle` wrote the file. A tar archive follows the script. Do not edit the file.
+if [ "$(head -n 1 "$0" 2>/dev/null)" = "$(printf '#!/bin/sh\r')" ]; then # these comments hide a CR from the shell
+  echo "fleet-join: a transfer has changed the line ends; copy the file again in binary mode" >&2 #
+  exit 9 #
+fi #
 set -eu
 version=@VERSION@
 platform=@PLATFORM@
