@@ -125,9 +125,9 @@ func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) 
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
-func (a *fakeAgents) open(_ context.Context, _ *command.Call, m fanout.Machine) (Target, error) {
+func (a *fakeAgents) open(_ context.Context, c *command.Call, m fanout.Machine) (Target, error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestination(m, m.Label())
+		return nil, fanout.NoDestination(c, m)
 	}
 	a.mu.Lock()
 	a.opened = append(a.opened, m.Name)

@@ -169,6 +169,9 @@ func showUploaded(ctx context.Context, o *fanout.One, p *planeclient.Client) (fa
 	}
 	log, err := p.Log(ctx, o.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
+		if err := requireAnswers(ctx, p, o.ID, wire.RequestLogs); err != nil {
+			return fanout.Outcome{}, err
+		}
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", o.Label(), whenAnswered(m))
 		}

@@ -91,7 +91,7 @@ func (s *server) leave() error {
 // link prepares the connection to a machine over its link.
 func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error) {
 	if m.Link == nil {
-		return nil, fanout.NoDestination(m, m.Label())
+		return nil, fanout.NoDestination(c, m)
 	}
 	p, err := operator.CurrentPlane(c)
 	if err != nil {

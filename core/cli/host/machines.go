@@ -95,7 +95,7 @@ func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, 
 	}
 	return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 		if o.Link == nil {
-			return fanout.Outcome{}, fanout.NoDestination(o.Machine, o.Label())
+			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 		}
 		one := *in
 		one.AcceptLostWork = c.Bool("accept-lost-work")

@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -207,6 +208,11 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		return order.Address{}, ctx.Err()
 	case known.Version != "":
 		return order.Address{}, fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old for orders: it has version %s", at.Label(), known.Version).
+			WithHint("fleet update %s", name)
+	}
+	// An old agent has no address that a person could read on the machine.
+	if m, err := s.client.Machine(ctx, at.ID); err == nil && m.Agent.Version != "" && len(m.Agent.Answers) == 0 {
+		return order.Address{}, fault.New(fault.Refused, "agent_too_old", "the agent of %s (version %s) or the plane is too old for orders", at.Label(), printable.Line(m.Agent.Version)).
 			WithHint("fleet update %s", name)
 	}
 	why := "it has no link"

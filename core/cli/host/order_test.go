@@ -59,6 +59,9 @@ func newOrderWorld(t *testing.T) *orderWorld {
 			return !strings.HasPrefix(m.Name, r.FormValue("match"))
 		})})
 	})
+	mux.HandleFunc("GET "+wire.PathMachines+"/"+w.laptop.ID, func(out http.ResponseWriter, r *http.Request) {
+		answer(out, wire.Machine{Schema: wire.SchemaMachine, ID: w.laptop.ID, Name: "laptop", Agent: wire.MachineAgent{Version: "1.0.0"}})
+	})
 	mux.HandleFunc("POST "+wire.PathOrders, func(out http.ResponseWriter, r *http.Request) {
 		var s wire.OrderSubmission
 		if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
@@ -208,6 +211,13 @@ func TestWaitReturnsExitCodeOfCommand(t *testing.T) {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--wait", "--", "false"); exit != fault.ExecFailure || errOut == "" {
+		t.Errorf("exit %d: %s", exit, errOut)
+	}
+}
+
+func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
+	w := newOrderWorld(t)
+	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "laptop (version 1.0.0) or the plane is too old") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 }

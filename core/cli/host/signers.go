@@ -40,7 +40,7 @@ func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in
 	}
 	return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 		if o.Link == nil {
-			return fanout.Outcome{}, fanout.NoDestination(o.Machine, o.Label())
+			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 		}
 		out, err := env.Agentd(ctx, *o.Link, in, args...)
 		if f := fault.Of(err); err != nil && f.Exit == fault.NotFound && f.Code == fault.CodeFailure && sel.Many() {

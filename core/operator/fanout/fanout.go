@@ -23,6 +23,7 @@ package fanout
 import (
 	"context"
 	"io"
+	"strings"
 
 	ufcli "github.com/urfave/cli/v2"
 
@@ -123,8 +124,24 @@ func (s Spec) Flags() []ufcli.Flag {
 		&ufcli.IntFlag{Name: "max-failed", Usage: "start no more machines after `N` failures; 0 means no limit"})
 }
 
-// NoDestination returns the error for a machine without a link. The hint contains the name that the
-// person typed.
-func NoDestination(m Machine, word string) error {
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Label()).WithHint("fleet host link %s HOST", command.Quote(word))
+// withoutSSH says what replaces a command on a machine that no SSH reaches.
+var withoutSSH = map[string]string{
+	"exec":      "fleet order submit MACHINE -- CMD",
+	"logs":      "fleet logs MACHINE --request --wait",
+	"update":    "run the file from fleet artifact bundle on the machine",
+	"rollback":  "run agentd update with an older bundle on the machine",
+	"uninstall": "run agentd uninstall on the machine",
+	"signers":   "run agentd signers on the machine",
+	"start":     "run agentd start on the machine",
+	"stop":      "run agentd stop on the machine",
+}
+
+// NoDestination returns the error of the command c for a machine without a link.
+func NoDestination(c *command.Call, m Machine) error {
+	name := command.Quote(m.Label())
+	hint := "fleet host link " + name + " HOST"
+	if usage := strings.Fields(c.Usage); len(usage) > 1 && withoutSSH[usage[1]] != "" {
+		hint += "\nwithout SSH: " + strings.Replace(withoutSSH[usage[1]], "MACHINE", name, 1)
+	}
+	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
 }

@@ -54,7 +54,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, machines []Machine, do 
 // wouldDo replaces the work in a dry run. It does not connect.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	if s.spec.Linked && o.Link == nil {
-		return Outcome{}, NoDestination(o.Machine, o.Label())
+		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.spec.Does
 	return Outcome{Words: words, Show: func(c *command.Call) error {
@@ -345,8 +345,10 @@ func (r *run) show(done result) {
 	case done.res.Status == wire.StatusNotBegun: // only the summary mentions these machines
 	case err != nil:
 		text := command.Wrap(label+": "+oneLine(err.Message), "  ") + "\n"
-		if err.Hint != "" {
-			text += command.Wrap("  hint: "+oneLine(err.Hint), "    ") + "\n"
+		start := "  hint: "
+		for line := range strings.Lines(err.Hint) { // a line can end with a command, so lines stay apart
+			text += command.Wrap(start+oneLine(strings.TrimSpace(line)), "    ") + "\n"
+			start = "        "
 		}
 		r.note([]byte(text))
 	case !done.res.OK:
