@@ -65,13 +65,11 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 	return o, json.NewDecoder(resp.Body).Decode(&o)
 }
 
-// An order must run only once, and the plane must learn how it ended, although the plane and agentd are
-// killed while the order runs.
-func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
-	t.Parallel()
+// withoutBlockers copies agentd from dir, adds probes that find nothing, and returns the path of the copy.
+func withoutBlockers(t testing.TB, dir string) string {
 	programs := t.TempDir()
 	for _, name := range []string{"agentd", "agentd-shim"} {
-		b, err := os.ReadFile(filepath.Join(bin, name))
+		b, err := os.ReadFile(filepath.Join(dir, name))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(programs, name), b, 0o700)
 		}
@@ -83,14 +81,27 @@ func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
 	if err := os.WriteFile(filepath.Join(programs, "agentd-probes"), []byte(probes), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w := newWorldOf(t, "planed", filepath.Join(programs, "agentd"))
-	a := w.agent("box", readFile(t, w.data+"/root.pem"))
+	return filepath.Join(programs, "agentd")
+}
+
+// agentForOrders starts a machine that accepts the person's orders.
+func (w *world) agentForOrders(name string) *agent {
+	a := w.agent(name, readFile(w.t, w.data+"/root.pem"))
 	a.takes(w.key)
 	a.stop()
 	if err := os.WriteFile(a.data+"/installation", []byte(strings.Repeat("ab", 16)+"\n"), 0o600); err != nil {
-		t.Fatal(err)
+		w.t.Fatal(err)
 	}
 	a.start()
+	return a
+}
+
+// An order must run only once, and the plane must learn how it ended, although the plane and agentd are
+// killed while the order runs.
+func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
+	t.Parallel()
+	w := newWorldOf(t, "planed", withoutBlockers(t, bin))
+	a := w.agentForOrders("box")
 	address, err := order.ParseAddress(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
 	if err != nil {
 		t.Fatal(err)

@@ -159,7 +159,7 @@ func TestURLRotationAbort(t *testing.T) { // R26
 	asleep.at(w.url, 4)
 }
 
-func readFile(t *testing.T, name string) string {
+func readFile(t testing.TB, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(name)
 	if err != nil {

@@ -56,7 +56,7 @@ type process struct {
 	log  *programs.Output
 }
 
-func run(t *testing.T, log *programs.Output, env []string, name string, args ...string) *process {
+func run(t testing.TB, log *programs.Output, env []string, name string, args ...string) *process {
 	t.Helper()
 	p := &process{cmd: exec.Command(program(name), args...), done: make(chan struct{}), log: log}
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = env, log, log
@@ -77,7 +77,7 @@ func (p *process) end(sig syscall.Signal) {
 
 // world is a plane and a fleet command that is logged in to it.
 type world struct {
-	t    *testing.T
+	t    testing.TB
 	root string
 	data string // the plane's data directory
 	url  string
@@ -91,7 +91,7 @@ type world struct {
 	log            programs.Output
 }
 
-func freeAddr(t *testing.T) string {
+func freeAddr(t testing.TB) string {
 	t.Helper()
 	addr, err := port.Reserve()
 	if err != nil {
@@ -100,7 +100,7 @@ func freeAddr(t *testing.T) string {
 	return addr
 }
 
-func newKey(t *testing.T, file string) {
+func newKey(t testing.TB, file string) {
 	t.Helper()
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -121,13 +121,13 @@ func newKey(t *testing.T, file string) {
 	}
 }
 
-func newWorld(t *testing.T, flags ...string) *world {
+func newWorld(t testing.TB, flags ...string) *world {
 	t.Helper()
 	return newWorldOf(t, "planed", "agentd", flags...)
 }
 
 // newWorldOf is newWorld with other programs, such as released ones.
-func newWorldOf(t *testing.T, planed, agentd string, flags ...string) *world {
+func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 	t.Helper()
 	root, err := os.MkdirTemp("", "fv") // short, because socket paths have a length limit
 	if err != nil {
@@ -377,7 +377,7 @@ type door struct {
 	closed bool // shut() was called
 }
 
-func openDoor(t *testing.T, to string) *door {
+func openDoor(t testing.TB, to string) *door {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

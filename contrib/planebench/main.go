@@ -36,16 +36,17 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/store/bolt"
 )
 
-const body = `{"boot":"7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e","name":"box","version":"1.0.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","severity":"warn","detail":"sessions end at logout","remedy":"loginctl enable-linger"}]},"have":{"gate":1,"url":1,"trust":1}}`
+const body = `{"boot":"7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e","name":"box","version":"1.0.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","severity":"warn","detail":"sessions end at logout","remedy":"loginctl enable-linger"}]},"have":{"gate":1,"url":1,"trust":1},` +
+	`"signers":["SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"],"answers":["logs","probe"],` +
+	`"capacity":{"cpus":2,"load":0,"memory_free_bytes":4294967296,"disk_free_bytes":68719476736,"sessions":0,"orders":0}}`
 
 // result is the printed document.
 type result struct {
 	Schema        string  `json:"schema"`
 	Machines      int     `json:"machines"`
+	Orders        bool    `json:"orders"` // one order waits for each machine
 	Connections   int     `json:"connections"`
 	NoopMicros    float64 `json:"noop_cpu_us"`  // CPU time of a request to the no-op handler; median of the rounds
 	CheckMicros   float64 `json:"check_cpu_us"` // CPU time of a check; median of the rounds
@@ -62,6 +63,7 @@ func main() {
 	noop := flag.String("noop", "", "serve the no-op handler at this address; the arguments are the files of the certificate chain and the key")
 	planed := flag.String("planed", "", "path of planed; by default it is built")
 	machines := flag.Int("machines", 100_000, "number of machines")
+	orders := flag.Bool("orders", false, "leave one waiting order for each machine")
 	conns := flag.Int("connections", 64, "number of keep-alive connections")
 	rounds := flag.Int("rounds", 9, "number of rounds")
 	each := flag.Duration("each", 2*time.Second, "how long to measure each server in a round")
@@ -70,7 +72,7 @@ func main() {
 		serveNoop(*noop, flag.Arg(0), flag.Arg(1))
 		return
 	}
-	r, err := bench(*planed, *machines, *conns, *rounds, *each)
+	r, err := bench(*planed, *machines, *conns, *rounds, *each, *orders)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -95,7 +97,7 @@ type credential struct {
 	secret secret.Text
 }
 
-func bench(planed string, machines, conns, rounds int, each time.Duration) (*result, error) {
+func bench(planed string, machines, conns, rounds int, each time.Duration, orders bool) (*result, error) {
 	dir, err := os.MkdirTemp("", "planebench-")
 	if err != nil {
 		return nil, err
@@ -107,9 +109,9 @@ func bench(planed string, machines, conns, rounds int, each time.Duration) (*res
 			return nil, fmt.Errorf("cannot build planed: %s", out)
 		}
 	}
-	r := &result{Schema: "fleet.planebench/v1", Machines: machines, Connections: conns}
+	r := &result{Schema: "fleet.planebench/v1", Machines: machines, Orders: orders, Connections: conns}
 
-	empty, err := startPlane(planed, filepath.Join(dir, "empty"), 0)
+	empty, err := startPlane(planed, filepath.Join(dir, "empty"), 0, false)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +124,7 @@ func bench(planed string, machines, conns, rounds int, each time.Duration) (*res
 		return nil, err
 	}
 
-	full, err := startPlane(planed, filepath.Join(dir, "full"), machines)
+	full, err := startPlane(planed, filepath.Join(dir, "full"), machines, orders)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +189,7 @@ func (t *target) stop() {
 	t.cmd.Wait()
 }
 
-func startPlane(planed, dir string, machines int) (*target, error) {
+func startPlane(planed, dir string, machines int, orders bool) (*target, error) {
 	addr, err := port.Reserve()
 	if err != nil {
 		return nil, err
@@ -201,7 +203,7 @@ func startPlane(planed, dir string, machines int) (*target, error) {
 		return nil, err
 	}
 	t.roots.AppendCertsFromPEM(pem)
-	if t.creds, err = admit(filepath.Join(dir, datadir.FileStore), machines); err != nil {
+	if t.creds, err = admit(filepath.Join(dir, datadir.FileStore), machines, orders); err != nil {
 		return nil, err
 	}
 	t.cmd = exec.Command(planed, "serve", "--data", dir, "--listen", addr)
@@ -247,45 +249,6 @@ func (t *target) start() error {
 		t.cmd.Wait()
 	}
 	return err
-}
-
-// admit adds n machines to a store before the plane opens it.
-func admit(path string, n int) ([]credential, error) {
-	creds := make([]credential, n)
-	if n == 0 {
-		return nil, nil
-	}
-	st, err := bolt.Open(path, bolt.Options{Offline: true})
-	if err != nil {
-		return nil, err
-	}
-	var wg sync.WaitGroup
-	var next atomic.Int64
-	errs := make(chan error, 256)
-	for range 256 {
-		wg.Go(func() {
-			for i := next.Add(1) - 1; i < int64(n); i = next.Add(1) - 1 {
-				s := secret.New("fm_")
-				a, err := st.Admit(context.Background(), machine.Admission{
-					By:           machine.By{Actor: "person:dana", Person: "dana"},
-					Installation: secret.New("").Digest(), Credential: s.Digest(),
-					Labels: map[string]string{"env": "prod"},
-				}, time.Now())
-				if err != nil {
-					errs <- err
-					return
-				}
-				creds[i] = credential{a.Row.ID, s}
-			}
-		})
-	}
-	wg.Wait()
-	select {
-	case err := <-errs:
-		return nil, err
-	default:
-	}
-	return creds, st.Close()
 }
 
 // conn is a keep-alive connection to a server.
