@@ -56,6 +56,12 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 		t.Errorf("want the session of the order, got %s", out)
 	}
 
+	// A computer that does not know the command asks the machine.
+	w.sys("find", w.dir+"/home", "-name", "m_*.backup", "-delete")
+	if out := w.must("fleet", "order", "show", "backup"); !strings.Contains(out, "program:   sh\n") {
+		t.Errorf("want the program of the order, got %s", out)
+	}
+
 	// The machine decides whose orders it accepts.
 	key := strings.Fields(w.must("fleet", "signers", "ls", "laptop"))[4]
 	w.must("fleet", "signers", "rm", "laptop", "--key", key)

@@ -9,6 +9,7 @@ import (
 
 	ufcli "github.com/urfave/cli/v2"
 
+	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -35,8 +36,9 @@ as refused, with a code that says why the machine does not run it, as cancelled,
 expired. An interrupted order was started, but its result is not known.`,
 		Sub: []*command.Command{
 			orderSubmitCommand(), orderListCommand(),
-			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow,
-				Help: "Only the computer on which the order was submitted knows its command. It keeps it for 30 days."},
+			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow(reach),
+				Help: "Only the computer on which the order was submitted knows its command. It keeps it for 30 days. " +
+					"Elsewhere, without --json, fleet asks a linked machine which program the order has started. The machine keeps no arguments."},
 			orderWaitCommand(),
 			{Name: "cancel", Args: "ORDER", Summary: "cancel an order that waits", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderCancel,
 				Help: "An order that the machine has already claimed cannot be cancelled. To end its command, use fleet kill."},
@@ -197,8 +199,42 @@ func orderMachine(ctx context.Context, client *planeclient.Client, word string) 
 // orderName returns MACHINE/ID.
 func orderName(o wire.OrderRecord) string { return shown(o.MachineName, o.Machine) + "/" + o.ID }
 
-func orderShow(ctx context.Context, c *command.Call) error {
-	return onOrder(ctx, c, func(_ *operator.Plane, _ *planeclient.Client, o wire.OrderRecord) error { return printOrder(c, o) })
+func orderShow(reach Reach) func(context.Context, *command.Call) error {
+	return func(ctx context.Context, c *command.Call) error {
+		return onOrder(ctx, c, func(_ *operator.Plane, _ *planeclient.Client, o wire.OrderRecord) error {
+			if err := printOrder(c, o); err != nil || len(o.Argv) > 0 || o.StartedAt == nil || c.WantsJSON() {
+				return err
+			}
+			if err := printProgram(ctx, c, reach, o); err != nil && ctx.Err() == nil {
+				c.Notef("cannot ask the machine for the program of the order: %s", err)
+			}
+			return ctx.Err()
+		})
+	}
+}
+
+// printProgram asks a linked machine which program an order has started. The machine is possibly
+// away, so the wait is short.
+func printProgram(ctx context.Context, c *command.Call, reach Reach, o wire.OrderRecord) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	m, err := reach.Find(ctx, c, o.Machine)
+	if err != nil || m.Link == nil {
+		return nil // the machine was deleted, or no SSH reaches it
+	}
+	return opened(ctx, fanout.Alone(c, m), reach, func(_ *fanout.One, _ Target, a *agentclient.Client) error {
+		list, err := a.Sessions(ctx)
+		if err != nil {
+			return err
+		}
+		for _, s := range list.Sessions {
+			if s.Order == o.ID {
+				_, err = c.Stdout.Printf("%-10s %s\n", "program:", s.Argv0)
+				break
+			}
+		}
+		return err
+	})
 }
 
 func orderCancel(ctx context.Context, c *command.Call) error {
