@@ -369,22 +369,6 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	return e.proxy.apply(ctx, e.Notef)
 }
 
-// admitted returns the machine's ID if it is admitted at the plane with this URL. If it is admitted
-// at another plane, admitted returns an error, unless replace is set.
-func admitted(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
-	st := creds.Status()
-	switch {
-	case st.Machine == "" || st.Revoked:
-		return "", nil
-	case st.Plane == planeURL:
-		return st.Machine, nil
-	case replace:
-		return "", nil
-	}
-	return "", fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at another plane", st.Machine).
-		WithHint("to leave that plane, run the same command with --replace")
-}
-
 // gate reads the gate token, if a file is given.
 func (e *enrolling) gate() (*wire.CredentialGate, error) {
 	file := e.String("gate-token-file")

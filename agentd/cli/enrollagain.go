@@ -7,8 +7,25 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
 )
+
+// admitted returns the machine's ID if it is admitted at the plane with this URL. If it is admitted
+// at another plane, admitted returns an error, unless replace is set.
+func admitted(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
+	st := creds.Status()
+	switch {
+	case st.Machine == "" || st.Revoked:
+		return "", nil
+	case st.Plane == planeURL:
+		return st.Machine, nil
+	case replace:
+		return "", nil
+	}
+	return "", fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at another plane", st.Machine).
+		WithHint("to leave that plane, run the same command with --replace")
+}
 
 // askWhetherDeleted reports whether the plane says that the installed machine was deleted. A running
 // agent needs two checks to believe this (R22), and an agent that is down never learns it. One answer
