@@ -10,7 +10,7 @@ import (
 // UninstallHost is like Uninstall for the installation at an SSH destination. It needs neither a link
 // nor a machine record, and Env.Plane and Env.Links can be nil. It uses Host, SSH, Confirm and Scope of o.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
-	r := &run{Env: e, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
+	r := &run{Env: e, removes: true, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
 	defer r.close()
 	var was admission
 	var stays string
