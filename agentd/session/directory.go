@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -27,7 +26,7 @@ const (
 	neededInodes = 16
 )
 
-func (m *Manager) reserveDir() string { return filepath.Join(m.Run, place.SessionsDir) }
+func (m *Manager) reserveDir() string { return filepath.Join(m.Run, "reserve") }
 
 // usesReserve reports whether any session can be in the reserve.
 func (m *Manager) usesReserve() bool {

@@ -78,7 +78,7 @@ for f in "$1"/workspaces/.records/*.json; do
 done
 for try in 1 2 3 4 5; do
   s=0
-  for d in "$1"/sessions/* "$3"/sessions/*; do
+  for d in "$1"/sessions/* "$3"/reserve/*; do
     if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
     if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
     s=$((s + 1))
