@@ -30,7 +30,7 @@ type Attachment struct {
 	Sizes   <-chan Size   // changes of the terminal's size
 	Size    Size          // the terminal's size when the client attaches
 	// Terminal means that the output goes to a terminal. Attach then removes terminal queries from
-	// the output that exists already.
+	// the output that the session wrote before the client attached.
 	Terminal bool
 
 	// From is the output offset at which Run starts to write. It is needed if Run is called
@@ -227,7 +227,7 @@ type follower struct {
 
 	replay      *replay // filters old output; nil if there is none to filter
 	replayEnd   int64   // the offset at which old output ends
-	reconnected bool    // the output from the time without a connection is old too
+	reconnected bool    // after a reconnect, the missed output counts as old output
 }
 
 // backoff decides how often and how long to reconnect. The deadline and the pause between two

@@ -153,7 +153,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 	}
 }
 
-// repeatable reports whether it is harmless if the agent gets a request twice.
+// repeatable reports whether a request is safe to send twice.
 func repeatable(method string, in any) bool {
 	switch r := in.(type) {
 	case wire.SessionRequest:
@@ -310,8 +310,8 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 }
 
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
-	// Check that the agent answers at all before a request that can take long, and before the first
-	// change. A change that was sent over a lost connection cannot be repeated.
+	// Test the connection before a request that can take long. Also test it if the client's first request
+	// is not repeatable, because that request cannot be retried on a new connection.
 	if patience(in) > callTimeout || !repeatable(method, in) && !c.answered.Load() {
 		if _, err := c.Identity(ctx); err != nil {
 			return err

@@ -7,10 +7,11 @@ import (
 )
 
 // replay removes terminal queries from old output of a session. A terminal answers a query such as
-// ESC [ 6 n by typing. The program that asked is long gone, so the answer would reach a shell as input.
+// ESC [ 6 n by sending input. The program that asked is long gone, so the answer would reach a shell as
+// input.
 //
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
-// have too many dialects to list their queries, so replay keeps only strings that it knows.
+// have too many dialects to list their queries, so replay keeps only those that knownString accepts.
 type replay struct {
 	held      []byte   // the beginning of a sequence; empty between sequences
 	reporting []string // the reportingModes that the output has switched on
@@ -48,7 +49,7 @@ func (r *replay) end() (out []byte) {
 	return append(out, r.held...)
 }
 
-// add reads one byte, and appends to out whatever is complete and harmless.
+// add reads one byte, and appends plain text and complete sequences to out. It drops queries.
 func (r *replay) add(out []byte, b byte) []byte {
 	inString := len(r.held) >= 2 && strings.IndexByte("]P_^X", r.held[1]) >= 0
 	switch {
@@ -78,7 +79,7 @@ func (r *replay) add(out []byte, b byte) []byte {
 	return out
 }
 
-// sequence returns what the terminal gets instead of a complete sequence.
+// sequence filters one complete escape sequence. It removes queries and reportingModes.
 func (r *replay) sequence(s []byte) []byte {
 	if s[1] != '[' {
 		if s[1] == 'Z' || s[1] == '\\' { // DECID, and the end of a string, which add has handled
@@ -124,8 +125,8 @@ func knownString(s string) bool {
 	return false
 }
 
-// withoutQueries returns what to write for output that begins at the offset f.at. Only output that
-// existed when the client attached is changed.
+// withoutQueries removes terminal queries from data, which begins at the offset f.at. It filters only
+// output that existed when the client attached.
 func (f *follower) withoutQueries(data []byte) []byte {
 	if f.replay == nil {
 		return data

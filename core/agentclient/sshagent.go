@@ -21,15 +21,15 @@ const (
 	sshAgentSign = 13
 )
 
-// sshAgentTimeout limits one request. The person possibly has to confirm it or touch a key.
+// sshAgentTimeout limits one request. The person may have to confirm the request or touch a hardware key.
 const sshAgentTimeout = 2 * time.Minute
 
 // ErrNoForwarding means that agentd is too old to forward an ssh-agent.
 var ErrNoForwarding = errors.New("the machine's agent is too old to forward an ssh-agent")
 
 // LendSSHAgent lets a session use the ssh-agent at the local socket until stop() is called. It returns
-// the value of SSH_AUTH_SOCK for the session, which need not exist yet. It reconnects if the connection
-// is lost.
+// the value of SSH_AUTH_SOCK for the session. The session need not exist yet. LendSSHAgent reconnects
+// if the connection is lost.
 func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remote string, stop func(), err error) {
 	open := func(ctx context.Context) (*http.Response, error) {
 		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, wire.UpgradeSSHAgent)
@@ -68,7 +68,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 		return errors.New("the agent did not upgrade the connection")
 	}
 	failed := make(chan error, 1)
-	go func() { // this goroutine ends with the stream; closing an SSH channel ends a read only after a round trip
+	go func() { // not awaited, because closing an SSH channel unblocks a read only after a round trip
 		for {
 			m, err := wire.ReadSSHAgentMessage(machine)
 			if err == nil {

@@ -118,7 +118,7 @@ func (a *Artifact) ReadArchive() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
 	}
-	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file can have changed since Open
+	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file may have changed since Open
 }
 
 func refusal(path, format string, args ...any) *fault.Error {

@@ -149,8 +149,8 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 	return cmd
 }
 
-// sameEverywhere reports whether every process reads the same from a file. That is not so for a FIFO,
-// or for a name of a process's own descriptor, such as /dev/stdin.
+// sameEverywhere reports whether every process reads the same content from path. It returns false for a
+// FIFO, and for a path that names a file descriptor, such as /dev/stdin.
 func sameEverywhere(path string) bool {
 	st, err := os.Stat(path)
 	return err == nil && st.Mode().IsRegular() && !strings.HasPrefix(path, "/dev/") && !strings.HasPrefix(path, "/proc/")

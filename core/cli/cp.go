@@ -178,7 +178,7 @@ func runCopy(ctx context.Context, c *command.Call, src, dst *copyPlace) error {
 		if c.WantsJSON() {
 			return err
 		}
-		return &command.Exit{Status: fault.Of(err).Exit} // trouble has printed the message
+		return &command.Exit{Status: fault.Of(err).Exit} // trouble() has already printed the message
 	}
 	if c.WantsJSON() {
 		if err := c.Print(wire.Copy{Schema: wire.SchemaCopy, Source: wire.Bytes(src.word), Destination: wire.Bytes(dst.word),

@@ -149,7 +149,7 @@ Without --json, the results are lines of text on a terminal and JSON Lines elsew
 			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signed statements the machine accepts"},
 			&ufcli.StringFlag{Name: "listen", Usage: "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; off stops that"},
 			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine from another plane, and delete its old record of the same name"},
-			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask what to replace; only --replace decides"},
+			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask before replacing; without --replace, nothing is replaced"},
 			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
 			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
 			&ufcli.IntFlag{Name: "max-failed", Usage: "with --hosts, start no more installs after `N` failures; 0 means no limit"},

@@ -81,7 +81,7 @@ func checkLogFlags(c *command.Call) error {
 }
 
 // logOutput returns the writer for the lines of a log. It escapes control characters, because the
-// log contains text of the plane and of plugins.
+// log contains text from the plane and from plugins.
 func logOutput(o *fanout.One) io.Writer {
 	if o.Bool("jsonl") {
 		return o.Out

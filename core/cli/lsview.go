@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listView has the order and the columns of fleet ls. The zero value is the default.
+// listView holds the sort order and the columns of fleet ls. The zero value is the default.
 type listView struct {
 	room  func(*wire.Capacity) float64 // the machine with the highest value comes first; nil: sort by name
 	wide  bool
@@ -23,7 +23,7 @@ type listView struct {
 
 const sortKeys = "name, free-memory, free-disk, cpus or load"
 
-// rooms has listView.room for each of sortKeys.
+// rooms maps each value of --sort to its listView.room function.
 var rooms = map[string]func(*wire.Capacity) float64{
 	"name":        nil,
 	"free-memory": func(c *wire.Capacity) float64 { return float64(c.MemoryBytes) },

@@ -10,15 +10,16 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Namesake is a machine that has the name of another one. A duplicate name is not an error, because
-// machines suggest their own names. But every command that gives a person such a machine says so.
+// Namesake is a machine with the same name as another one. A duplicate name is not an error, because
+// machines suggest their own names. Commands that admit, rename or transfer a machine warn about
+// duplicates.
 type Namesake struct {
 	wire.Machine
 	Link *operator.Link // nil if this computer has no link
 }
 
-// Namesakes returns the other machines that have the name of machine id. It returns none if the plane
-// does not list them, because the command itself has succeeded.
+// Namesakes returns the other machines with the same name as machine id. If the request to the plane
+// fails, it returns nil, because the caller's command has already succeeded.
 func Namesakes(ctx context.Context, client *planeclient.Client, links []operator.Link, id, name string) (all []Namesake) {
 	if name == "" {
 		return nil
@@ -40,7 +41,8 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []operator
 	return all
 }
 
-// String describes the machine. The plane does not know its account and host, but a link does.
+// String describes the machine. The account and the host come from the link, because the plane does not
+// know them.
 func (n Namesake) String() string {
 	where := ""
 	if n.Link != nil && n.Link.Account != "" {
@@ -57,7 +59,8 @@ func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; use the IDs to tell them apart, or run fleet rename, or if that machine is gone: fleet delete %s", n, clean(n.ID))
 }
 
-// KnownLinks returns the links for Namesakes. Without them, a description only lacks the host.
+// KnownLinks returns the links for Namesakes. It ignores errors, because its callers also work without
+// links.
 func KnownLinks(p *operator.Plane) []operator.Link {
 	links, _ := p.Links()
 	return links

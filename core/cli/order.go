@@ -37,7 +37,7 @@ expired. An interrupted order was started, but its result is not known.`,
 		Sub: []*command.Command{
 			orderSubmitCommand(), orderListCommand(),
 			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow(reach),
-				Help: "Only the computer on which the order was submitted knows its command. It keeps it for 30 days. " +
+				Help: "Only the computer on which the order was submitted knows its command. That computer keeps the command for 30 days. " +
 					"Elsewhere, without --json, fleet asks a linked machine which program the order has started. The machine keeps no arguments."},
 			orderWaitCommand(),
 			{Name: "cancel", Args: "ORDER", Summary: "cancel an order that waits", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderCancel,
@@ -213,14 +213,14 @@ func orderShow(reach Reach) func(context.Context, *command.Call) error {
 	}
 }
 
-// printProgram asks a linked machine which program an order has started. The machine is possibly
-// away, so the wait is short.
+// printProgram asks a linked machine which program an order has started. The machine may be offline, so
+// the timeout is short.
 func printProgram(ctx context.Context, c *command.Call, reach Reach, o wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	m, err := reach.Find(ctx, c, o.Machine)
 	if err != nil || m.Link == nil {
-		return nil // the machine was deleted, or no SSH reaches it
+		return nil // the machine was deleted, or has no SSH link
 	}
 	return opened(ctx, fanout.Alone(c, m), reach, func(_ *fanout.One, _ Target, a *agentclient.Client) error {
 		list, err := a.Sessions(ctx)

@@ -267,7 +267,7 @@ func personKeyAdd(ctx context.Context, c *command.Call) error {
 		return fmt.Errorf("cannot read the public key: %w", err)
 	case len(b) > maxKey:
 		return fault.Usagef("%s is not a public key: it is larger than %d bytes", clean(c.Arg(1)), maxKey)
-	case strings.Contains(key, "PRIVATE KEY"): // it must not be sent
+	case strings.Contains(key, "PRIVATE KEY"): // never send a private key to the plane
 		return fault.Usagef("%s is a private key", clean(c.Arg(1))).WithHint("use the public key, usually %s.pub", clean(c.Arg(1)))
 	}
 	if !isPublicKey(key) {

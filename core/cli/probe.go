@@ -17,7 +17,7 @@ import (
 
 func probeCommand(reach Reach) *command.Command {
 	spec := fanout.Spec{Does: "probe"}
-	return &command.Command{Name: "probe", Group: groupReach, Args: "MACHINE|SELECTOR", Summary: "look now whether something blocks work on a machine", Max: 1,
+	return &command.Command{Name: "probe", Group: groupReach, Args: "MACHINE|SELECTOR", Summary: "check now whether something blocks work on a machine", Max: 1,
 		Help: `The machine runs its probes, and fleet prints the blockers with their remedies. The exit code is 0
 even if the machine is blocked. fleet wait --for ready fails in that case.
 

@@ -16,7 +16,7 @@ import (
 const answerWait = 5 * time.Minute
 
 // requireAnswers returns an error if the machine would never answer this kind of request. An old
-// plane does not pass on which kinds an agent answers.
+// plane does not report which kinds an agent supports, so it causes the same error.
 func requireAnswers(ctx context.Context, p *planeclient.Client, id, kind string) error {
 	m, err := p.Machine(ctx, id)
 	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {

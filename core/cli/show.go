@@ -132,7 +132,6 @@ func agentWords(a wire.MachineAgent) string {
 	return strings.Join(parts, ", ")
 }
 
-// printBlockers prints each blocker with its remedy.
 func printBlockers(w *command.Text, all []wire.Blocker) {
 	for _, x := range all {
 		severity := x.Severity

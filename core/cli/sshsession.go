@@ -18,7 +18,7 @@ func forwardAgentFlag() ufcli.Flag {
 		Usage: "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)"}
 }
 
-// sshOptions returns what the SSH configuration says about sessions on a machine.
+// sshOptions returns the session options from a machine's SSH configuration.
 func sshOptions(t Target) sshconfig.Session {
 	if l, ok := t.(*linked); ok {
 		return l.resolver.Session(l.route.Target)
@@ -35,7 +35,7 @@ func sessionEnv(t Target, given map[string]string) map[string]string {
 }
 
 // forwardAgent lends the person's ssh-agent to a session, if -A or the SSH configuration asks for it,
-// and adds SSH_AUTH_SOCK to env. Only -A makes it an error that there is nothing to forward. The caller
+// and adds SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller
 // must call stop() when it leaves the session.
 func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient.Client, session string, env map[string]string) (stop func(), err error) {
 	options, asked := sshOptions(t), c.Bool("forward-agent")

@@ -89,12 +89,12 @@ func waitFor(ctx context.Context, o *fanout.One, test func(wire.Machine) bool, f
 	}}, nil
 }
 
-// maxAsking limits how many requests to probe fleet wait sends at the same time.
+// maxAsking limits the number of concurrent probe requests from fleet wait.
 const maxAsking = 16
 
-// probeIfBlocked returns a function like fetch, for one machine. When that function first finds the
-// machine blocked, it asks the machine to run its probes. It ignores a refusal: everybody who can
-// read can wait, and a blocked machine also probes by itself.
+// probeIfBlocked wraps fetch for one machine. When the wrapper first finds the
+// machine blocked, it asks the machine to run its probes. It ignores a refusal, because fleet wait
+// needs only read access, and a blocked machine also probes by itself.
 func probeIfBlocked(p *planeclient.Client, fetch func(context.Context, string) (wire.Machine, error), asking chan struct{}) func(context.Context, string) (wire.Machine, error) {
 	asked := false
 	return func(ctx context.Context, id string) (wire.Machine, error) {

@@ -248,7 +248,7 @@ func TerminalWidth(stream any) int {
 	return 0
 }
 
-// Input returns standard input as a reader that an interrupt ends.
+// Input returns standard input as a reader whose reads fail when the command is interrupted.
 func (c *Call) Input() io.Reader { return textfile.Until(c.Context.Context, c.Stdin) }
 
 // Interactive reports whether the command can prompt.

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// AgentOf returns the Agent behind a client.
+// AgentOf adapts a client to the Agent interface.
 func AgentOf(c *agentclient.Client) Agent { return agentOf{c} }
 
 type agentOf struct{ c *agentclient.Client }

@@ -53,7 +53,7 @@ func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, er
 	return r.doc, err
 }
 
-// localHints replace the hints that name commands which need SSH. The keys are error codes.
+// localHints replaces hints that suggest SSH-only commands. The keys are error codes.
 var localHints = map[string]string{
 	wire.CodeDeferred: "run this again later; an order with --alone waits until nothing else runs",
 	wire.CodeRevoked:  "to admit the machine again, run the bundle with sh",
@@ -82,9 +82,9 @@ func (r *run) existingHere(ctx context.Context) (err error) {
 	return r.lockAndRead(ctx, here)
 }
 
-// Update updates the installation to a verified artifact, like Env.Update. If agentd does not
-// answer, it cannot try the version. As in an install, the version then becomes current at once, and
-// Update returns to the former version if the new one gets no answered check.
+// Update updates the installation to a verified artifact, like Env.Update. If agentd is down, there is
+// no trial run: the new version becomes current at once, as in an install. Update then rolls back
+// unless the plane answers a check from the new version.
 func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
 	return l.with(ctx, func(r *run) error {
 		switch platform := a.Manifest.OS + "/" + a.Manifest.Arch; {
@@ -114,7 +114,7 @@ func (r *run) agentdCommand(name string) string {
 	return ssh.CommandLine([]string{path.Join(r.dirs.Data, place.CurrentLink, artifact.Agent), name})
 }
 
-// copyArchive replaces the upload if the archive is already on this machine.
+// copyArchive copies the archive into the data directory. Local uses it instead of an upload.
 func (r *run) copyArchive(ctx context.Context) error {
 	b, err := r.art.ReadArchive()
 	if err != nil {

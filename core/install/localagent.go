@@ -26,7 +26,7 @@ func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent,
 		return nil, err
 	}
 	if l.Session != "" {
-		// The variable can name a session that has ended, or a session of another installation.
+		// l.Session can name a session that has ended, or a session of another installation.
 		if s, err := c.Session(ctx, l.Session); err == nil && s.State == wire.SessionRunning {
 			return fromSession{AgentOf(c)}, nil
 		}
@@ -34,7 +34,8 @@ func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent,
 	return AgentOf(c), nil
 }
 
-// fromSession is agentd for a program that runs in one of agentd's sessions. It hides this session.
+// fromSession wraps an Agent for a program that runs in one of agentd's sessions. It leaves that
+// session out of the session count.
 type fromSession struct{ Agent }
 
 func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
@@ -44,7 +45,7 @@ func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 }
 
 // Update looks for other work itself, because agentd would count this program's session. A session
-// that starts after this look survives the update (R34).
+// that starts after the call of Status survives the update (R34).
 func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {

@@ -162,7 +162,7 @@ func (r *run) waitForLock(ctx context.Context) (err error) {
 			err = r.lock(ctx)
 		}
 		if err != nil && r.removes && fault.Of(err).Code == wire.CodeDiskFull {
-			return nil // an uninstall frees space, and no other install can take the lock before that
+			return nil // an uninstall frees space, and no other install can take the lock while the disk is full
 		}
 		if err == nil || fault.Of(err).Code != "install_running" || time.Now().After(end) {
 			return err

@@ -44,8 +44,8 @@ func unknownAtPlane(err error) bool {
 	return f != nil && (f.Code == wire.CodeDeleted || f.Exit == fault.NotFound)
 }
 
-// mayLeave returns an error if the machine belongs to another plane, unless the person moves it. It
-// runs before the admission, so that a refusal changes nothing.
+// mayLeave returns an error if the machine belongs to another plane, unless the person asks to move it
+// with --replace. It runs before the admission, so that a refusal changes nothing.
 func (r *run) mayLeave(ctx context.Context, was admission) error {
 	if !was.proven || was.plane == "" || was.plane == r.PlaneURL {
 		return nil
@@ -72,8 +72,9 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 const withdrawTimeout = 15 * time.Second
 
 // withdraw deletes the machine record that a failed install has created, and returns the error of the
-// install. The record stays if it has a future: the machine has checked in or still tries to, a person
-// only needs to start the agent, or another install has taken over. An interrupted install ends at once.
+// install. The record stays if it is still needed: the machine has checked in or still tries to, a person
+// only needs to start the agent, or another install has taken over. The record also stays after an
+// interrupt, so that the command exits at once.
 func (r *run) withdraw(ctx context.Context, cause error) error {
 	f, id := fault.Of(cause), r.admitted.Machine
 	if r.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == "install_running" {

@@ -14,8 +14,8 @@ func hostOf(f *ssh.Facts) place.Host {
 	return place.Host{Digest: place.MachineDigest(f.MachineID), Name: f.HostName}
 }
 
-// placesOf returns the directories of an installation of the account, by scope. It finds an
-// installation that the host made with another machine ID (see place.Survey.Own). If the host has no
+// placesOf returns the directories of an installation of the account, by scope. It also finds an
+// installation from before the host's machine ID changed (see place.Survey.Own). If the host has no
 // installation in user scope, others lists those of other hosts. placesOf only reads.
 func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, linked ...string) (_ map[string]place.Dirs, others place.Survey, _ error) {
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
@@ -44,7 +44,7 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, linked ...string) 
 	return out, others, nil
 }
 
-// places calls placesOf with the data directories that links name for the SSH destination.
+// places calls placesOf with the data directories from the links to this SSH destination.
 func (r *run) places(ctx context.Context) (map[string]place.Dirs, place.Survey, error) {
 	if r.link.DataDir != "" || r.Links == nil {
 		return placesOf(ctx, r.conn, r.facts, r.link.DataDir)
@@ -62,8 +62,8 @@ func (r *run) places(ctx context.Context) (map[string]place.Dirs, place.Survey, 
 	return placesOf(ctx, r.conn, r.facts, linked...)
 }
 
-// claim records that an installation from another machine ID belongs to this host, so that agentd
-// agrees to run here.
+// claim records that an installation made under an earlier machine ID belongs to this host, so that
+// agentd agrees to run here.
 func (r *run) claim(ctx context.Context) error {
 	h := hostOf(r.facts)
 	if !place.PerHost(r.dirs.Data) || path.Base(r.dirs.Data) == h.Digest {

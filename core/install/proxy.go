@@ -36,7 +36,8 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 	return false, "", agentdError(res)
 }
 
-// withSecret gives a script standard input that no list of processes shows.
+// withSecret passes a secret to a script on standard input, so that it does not appear in the process
+// list.
 func withSecret(s ssh.Script, in []byte) ssh.Script {
 	if len(in) > 0 {
 		s.Stdin, s.StdinSize = bytes.NewReader(in), int64(len(in))

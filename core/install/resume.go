@@ -20,12 +20,12 @@ import (
 //   - The lock ends with the connection. The upload continues only if the lock file is unchanged,
 //     because then no other installer has changed the installation.
 //   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps the first
-//     blocks that have the right hashes. The step verify checks the result as always (R3).
+//     blocks that have the right hashes. The "verify" step checks the result as always (R3).
 //   - The server can still hold the old connection. Its late writes go to a file that has been replaced.
 const (
 	resumeBlock = 256 << 10
-	maxStalls   = 3                // connections in a row that add no block
-	redialFor   = 30 * time.Second // how long the server can refuse a new connection
+	maxStalls   = 3                // limit on consecutive connections that upload no new block
+	redialFor   = 30 * time.Second // how long reconnect keeps trying
 	aliveWithin = 5 * time.Second
 )
 
@@ -108,8 +108,8 @@ func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
 	return res.Stdout, locked(strconv.Itoa(res.Exit))
 }
 
-// keepScript cuts the file $1 after its last right block, and prints the number of blocks. $2 is the
-// size of a block. The input has the hash of one block on each line.
+// keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of
+// blocks that remain. $2 is the size of a block. The input has the hash of one block on each line.
 const keepScript = hashing + `
 umask 077
 cd "${1%/*}" || exit 1
@@ -122,7 +122,7 @@ while read -r sum && dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/
 done
 mv -f .incoming-kept "$1" && echo "$n"`
 
-// keepBlocks returns how many bytes at the start of the archive are right on the machine. It removes
+// keepBlocks returns how many bytes at the start of the partial upload match the archive. It removes
 // the rest.
 func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, error) {
 	const maxBlocks = 1000 // their hashes fit into the input of a script

@@ -94,7 +94,8 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version))
 	switch {
 	case r.trial:
-		// If the service has a new name, SettleName has stopped the agent that must make the trial.
+		// If the service has a new name, SettleName has stopped the agent. Start it again, because the
+		// running agent performs the trial of the new version.
 		if renamed {
 			if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
 				return false, "", err

@@ -15,8 +15,8 @@ import (
 )
 
 // unwritableScript only reads. For each directory in its arguments, it finds the nearest path that
-// exists. If the account cannot create files there, it prints the cause and this path. systemctl
-// enable writes to default.target.wants.
+// exists. If the account cannot create files there, it prints the cause and this path. It also checks
+// the subdirectory default.target.wants, because systemctl enable writes there.
 const unwritableScript = `
 for d; do
   for d in "$d" "$d/default.target.wants"; do

@@ -203,7 +203,7 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 
 func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, facts *ssh.Facts, dirs place.Dirs) {
 	best, scope := 0, string(h.Scope)
-	var unwritable error // of the best service manager
+	var unwritable error // the result of checkServiceFiles for the best service manager
 	var why []string
 	begin := time.Now()
 	for _, name := range t.Managers(facts.GOOS, facts.GOARCH) {

@@ -61,8 +61,9 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	return r.doc, nil
 }
 
-// whyRecordStays returns "" if the uninstall should delete the machine record. Only the host's files
-// name the record, and the host can be a copy of a machine that is in use.
+// whyRecordStays returns the reason to keep the machine record, or "" if the uninstall should delete
+// it. The machine ID comes only from the host's files, and the host may be a clone of a machine that is
+// still in use.
 func (r *run) whyRecordStays(ctx context.Context, was admission) string {
 	if was.machine == "" {
 		return "the agent has no credential"

@@ -78,7 +78,7 @@ func (r *run) update(ctx context.Context) error {
 	if r.found.current != r.art.ID {
 		r.former = r.found.current
 	}
-	if r.agentDown { // agentd cannot try the version, so the version becomes current at once
+	if r.agentDown { // a trial needs a running agentd, so the version becomes current at once
 		if err := setCurrent(ctx, r.remote, r.dirs.Data, r.art.ID); err != nil {
 			return err
 		}

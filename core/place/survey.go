@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A home can contain a data directory whose name does not fit the host's machine ID. Either the
+// A home can contain a data directory whose name does not match the host's machine ID. Either the
 // host has a new ID, or the directory belongs to another host that shares the home.
 //
 // The invariant: a host uses at most one data directory of a home, and never takes over one whose agent
@@ -79,8 +79,8 @@ type Survey []Candidate
 // maxCandidates limits a Survey.
 const maxCandidates = 10_000
 
-// ParseSurvey reads the output of SurveyScript. It skips directories that fleet has not named, such
-// as a person's backup.
+// ParseSurvey reads the output of SurveyScript. It skips directories whose names fleet did not
+// generate, such as a person's backup.
 func ParseSurvey(out string) (s Survey) {
 	listed := map[string]bool{}
 	for f := strings.SplitN(out, "\x00", 4*maxCandidates+1); len(f) > 4; f = f[4:] {
@@ -95,9 +95,9 @@ func ParseSurvey(out string) (s Survey) {
 	return s
 }
 
-// Own returns the data directory of host h, or "" if h has none. linked has the directories that the
-// person's links name for the SSH destination of h. The strongest evidence that fits exactly one
-// installation decides.
+// Own returns the data directory of host h, or "" if h has none. linked lists the data directories from
+// the person's links to h. Own tries its rules from the strongest to the weakest, and uses the first
+// rule that matches exactly one installation.
 func (s Survey) Own(h Host, linked ...string) string {
 	named := h.Name != "" && !strings.HasPrefix(h.Name, "localhost")
 	for _, fits := range []func(Candidate) bool{

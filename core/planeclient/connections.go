@@ -62,9 +62,9 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 // sent on a new one.
 const standbyAfter = time.Second
 
-// send sends a request. The network can have forgotten a shared connection while it was idle. If such
-// a connection does not answer a GET request in time, send repeats the request on a new connection,
-// and returns the first response.
+// send sends a request. The network may have silently dropped a shared connection while it was idle. If
+// such a connection does not answer a GET request in time, send repeats the request on a new
+// connection, and returns the first response.
 func (c *Client) send(req *http.Request) (*http.Response, error) {
 	if !c.kept || req.Method != http.MethodGet {
 		return c.http.Do(req)
@@ -94,7 +94,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 			return nil, req.Context().Err()
 		case <-late:
 			if reused.Load() {
-				c.http.CloseIdleConnections() // the network has probably forgotten these too
+				c.http.CloseIdleConnections() // the network has probably dropped these too
 				running++
 				go try(req.Clone(req.Context()))
 			}

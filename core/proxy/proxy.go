@@ -1,12 +1,12 @@
 // Package proxy sends requests for the plane through a proxy. Every client of the plane uses
-// Setting.Apply, so all requests of a program take the same way.
+// Setting.Apply, so all requests of a program take the same route.
 //
 // The invariants:
 //
 //   - The proxy gets only a tunnel. The client verifies the plane through the tunnel with the plane's
 //     roots alone. The roots that verify an https:// proxy never verify the plane.
 //   - The URL can contain a password, so a Setting does not print the URL.
-//   - No error names the proxy or repeats its words, because the errors of agentd reach the plane in
+//   - No error names the proxy or quotes its response, because the errors of agentd reach the plane in
 //     blockers and logs (R18).
 //
 // The package must not know credentials, or what the requests mean.
@@ -51,7 +51,7 @@ func Parse(text secret.Text) (*url.URL, error) {
 		s = "http://" + s
 	}
 	u, err := url.Parse(s)
-	// With an @ after the host, the supposed host is a part of the user and the password.
+	// An @ after the host means that url.Parse has mistaken part of the user or password for the host.
 	if err != nil || len(s) > MaxText || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, errURL
 	}

@@ -16,8 +16,8 @@ import (
 
 const handshakeTimeout = 10 * time.Second
 
-// Apply makes t use the setting, and returns t. t must have a DialContext. The system's roots and
-// planeRoots, in PEM, verify an https:// proxy. Pass the errors of requests to Failure.
+// Apply makes t use the setting, and returns t. t must have a DialContext. An https:// proxy is
+// verified against the system's roots and planeRoots (PEM). Pass the errors of requests to Failure.
 func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	via, err := Parse(s.URL)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// arrivals is a connection that tells when bytes arrive.
+// arrivals is a connection that signals when bytes arrive.
 type arrivals struct {
 	net.Conn
 	mu   sync.Mutex

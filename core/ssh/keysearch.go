@@ -59,7 +59,7 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 }
 
 // ruledOut returns the host key algorithms that fleet must not offer to a server. If there are any,
-// fleet offers all others, also if the server has a pin.
+// fleet offers all others, even if the server has a pin.
 func (s *keySearch) ruledOut(place hostkey.Place, pinned bool) []string {
 	if s == nil {
 		return nil

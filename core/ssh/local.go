@@ -17,7 +17,7 @@ type Runner interface {
 	ReadOnly(ctx context.Context, s Script) (*Result, error)
 }
 
-// Local runs scripts on this computer, without SSH. A machine that no SSH reaches updates itself
+// Local runs scripts on this computer, without SSH. A machine without SSH access updates itself
 // with Local, and so uses the same scripts as every other machine.
 type Local struct{}
 

@@ -10,8 +10,8 @@ import (
 // quickAck makes a connection acknowledge received data immediately. Without a terminal, sshd
 // leaves Nagle's algorithm on, so it sends a second small write only after the first one is
 // acknowledged. Linux can delay that acknowledgement by 40 ms. The kernel resets the option
-// (tcp(7), TCP_QUICKACK), so it is set again before every read. Setting it sends an outstanding
-// acknowledgement, so the caller gets its data first.
+// (tcp(7), TCP_QUICKACK), so it is set again before every read. Setting it after the read would delay
+// the caller, because the kernel then sends any pending acknowledgement.
 func quickAck(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {

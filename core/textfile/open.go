@@ -9,7 +9,7 @@ import (
 )
 
 // Open opens a file that a person has named. The file can be a FIFO or a terminal, which can block
-// forever. Until such a file is closed, SIGINT and SIGTERM therefore end each wait for it with
+// forever. Until such a file is closed, SIGINT and SIGTERM therefore make a blocked open or read return
 // context.Canceled.
 func Open(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
@@ -35,8 +35,8 @@ func (s stream) Close() error {
 	return s.file.Close()
 }
 
-// Until returns a reader that stops waiting for r when the context ends. The bytes of a read that is
-// pending then are lost.
+// Until returns a reader that stops waiting for r when the context ends. If a read is pending at that
+// moment, its bytes are lost.
 func Until(ctx context.Context, r io.Reader) io.Reader { return &until{ctx: ctx, r: r} }
 
 type until struct {
@@ -54,8 +54,8 @@ func (u *until) Read(p []byte) (int, error) {
 	return copy(p, buf[:n]), err
 }
 
-// await returns the result of a call that nothing can interrupt, or the error of the context. In the
-// second case, the call continues until the process ends.
+// await runs a call that cannot be interrupted, and returns its result. If the context ends first,
+// await returns the context's error and leaves the call running.
 func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error) {
 	if ctx.Err() != nil {
 		return none, ctx.Err()

@@ -1,5 +1,5 @@
-// Package textfile decodes text as editors and shells save it. Every reader of a text file that a
-// person brings uses it before its parser.
+// Package textfile decodes text as editors and shells save it. Every text file that a person supplies
+// passes through this package before it is parsed.
 //
 // The invariant: files that look the same in an editor give the same bytes, in UTF-8 with LF line
 // ends. A file that has this form already stays unchanged, and lines keep their numbers.

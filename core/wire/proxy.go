@@ -6,7 +6,7 @@ const SchemaProxy = "fleet.proxy/v1"
 // Proxy is the stored proxy setting of a machine. The plane never gets this document (R18).
 type Proxy struct {
 	Schema  string `json:"schema"`
-	Stored  bool   `json:"stored"`   // false: the variables of the service decide
+	Stored  bool   `json:"stored"`   // false: the service's HTTPS_PROXY and NO_PROXY apply
 	URL     string `json:"url"`      // without user and password; "": no proxy
 	NoProxy string `json:"no_proxy"` // the hosts that the machine reaches directly
 	Used    bool   `json:"used"`     // requests for the plane's URL go through the proxy

@@ -1,14 +1,15 @@
 package wire
 
-// SSHLogin is what a process of a person's SSH connection has inherited on the machine. The sessions
-// of that connection start with the same values.
+// SSHLogin holds the environment, the umask and the resource limits of a person's SSH connection to the
+// machine. The sessions of that connection start with the same values.
 type SSHLogin struct {
 	Env    []Bytes `json:"env"` // K=V
 	Umask  int     `json:"umask"`
 	Limits []Limit `json:"limits,omitempty"`
 }
 
-// Limit is a resource limit of getrlimit(2), with the numbers of the machine's system.
+// Limit is a resource limit of getrlimit(2). Resource is an RLIMIT constant of the machine's operating
+// system.
 type Limit struct {
 	Resource int    `json:"resource"`
 	Soft     uint64 `json:"soft"`

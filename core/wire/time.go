@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Time is a time in a document: RFC 3339 in UTC, with exactly three digits after the second, so that
+// Time is a time in a document: RFC 3339 in UTC, with exactly three fractional digits, so that
 // times sort as text.
 type Time struct{ time.Time }
 
@@ -63,7 +63,8 @@ func (t HashedTime) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON is like Time.UnmarshalJSON.
 func (t *HashedTime) UnmarshalJSON(b []byte) error { return (*Time)(t).UnmarshalJSON(b) }
 
-// TimeText is a time in a file that must open even if the time is malformed.
+// TimeText is a time that is stored as a string, so that a malformed time does not make its file
+// unreadable.
 type TimeText string
 
 // TimeTextOf returns t as text.

@@ -210,7 +210,7 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		return order.Address{}, fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old for orders: it has version %s", at.Label(), known.Version).
 			WithHint("fleet update %s", name)
 	}
-	// An old agent has no address that a person could read on the machine.
+	// An old agent cannot print its order address, so suggest an update instead.
 	if m, err := s.client.Machine(ctx, at.ID); err == nil && m.Agent.Version != "" && len(m.Agent.Answers) == 0 {
 		return order.Address{}, fault.New(fault.Refused, "agent_too_old", "the agent of %s (version %s) or the plane is too old for orders", at.Label(), printable.Line(m.Agent.Version)).
 			WithHint("fleet update %s", name)

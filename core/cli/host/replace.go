@@ -16,7 +16,8 @@ import (
 // question prints lines, and asks the last one as a question.
 type question func(ctx context.Context, lines ...string) (bool, error)
 
-// asker returns nil if the command must not prompt. It calls pause() before each question.
+// asker returns a function that calls pause() and then prompts the person. It returns nil if the
+// command must not prompt.
 func asker(c *command.Call, pause func()) question {
 	if !c.Interactive() || c.WantsJSON() || c.Bool("yes") {
 		return nil
@@ -30,16 +31,17 @@ func asker(c *command.Call, pause func()) question {
 	}
 }
 
-// replacer handles the machines that have the name of a new machine. It runs after the install, so a
-// failed install never costs the old machine.
+// replacer handles existing machines with the same name as a new machine. It runs after the install, so a
+// failed install never deletes the old machine.
 type replacer struct {
 	plane  *operator.Plane
 	client *planeclient.Client
-	links  []operator.Link // from before the install, which replaces the link of its destination
+	links  []operator.Link // read before the install, because the install overwrites the old link
 	ask    question        // can be nil
 }
 
-// settle deletes a predecessor of m if the person agrees, and reports all other machines of its name.
+// settle deletes a predecessor of m if the person agrees, and reports all other machines with the same
+// name.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range cli.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := precedes(old, m, o)

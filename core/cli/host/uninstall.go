@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// runUninstall takes an argument for a HOST only if it cannot be a MACHINE, so that a mistyped name
+// runUninstall treats its argument as a HOST only if it cannot be a MACHINE, so that a mistyped name
 // never reaches a host.
 func runUninstall(ctx context.Context, e *env, c *command.Call) error {
 	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
@@ -40,7 +40,7 @@ func uninstallHost(ctx context.Context, e *env, c *command.Call) error {
 	p, client, err := e.plane()
 	if err == nil {
 		defer client.Close()
-	} else { // the step delete tells the person
+	} else { // continue without a login; the "delete" step reports that the record stays
 		p, client = nil, nil
 	}
 	in, err := e.installer(p, client)

@@ -34,7 +34,7 @@ type sharedConn struct {
 	trust   string // the mark that Config.Trusted returned last
 	attempt *attempt
 	awaited <-chan struct{} // the arrival that expectAnswer waits for
-	output  *dialOutput     // the output of the programs that made conn; no client has received what they wrote after the dial
+	output  *dialOutput     // stderr of the programs that made conn; the next dial forwards the unsent part
 	failed  error           // why the connection is down, for mux.OpStatus
 	since   time.Time       // when the connection entered its current state
 	used    time.Time
@@ -78,7 +78,7 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	return w, nil
 }
 
-// leave reduces the number of clients by one.
+// leave releases a connection that Server.sharedConn returned.
 func (w *sharedConn) leave() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,7 +168,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
 	if w.output != nil {
-		t.output.Write(w.output.afterDial()) // this output possibly explains why the last connection ended
+		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended
 		w.output = nil
 	}
 	w.attempt, w.since = t, time.Now()

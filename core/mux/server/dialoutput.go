@@ -10,7 +10,7 @@ import (
 const maxDialOutput = 32 << 10
 
 // dialOutput holds the standard error of programs that make a connection, such as a ProxyCommand. Every
-// client that waits for the connection gets all of this output, even what was written before the
+// client that waits for the connection gets all of this output, including the part written before the
 // client began to wait.
 type dialOutput struct {
 	mu     sync.Mutex

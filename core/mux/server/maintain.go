@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// minSleep is a difference between the wall clock and the monotonic clock. If the wall clock
-	// advances by this much more between two checks, this computer has slept.
+	// minSleep is the threshold for detecting a suspend. If the wall clock gains more than minSleep on the
+	// monotonic clock between two checks, this computer has slept.
 	minSleep = 10 * time.Second
 	// aliveTimeout is the time limit for the answer when the server tests a connection after a sleep.
 	aliveTimeout = 10 * time.Second

@@ -8,7 +8,7 @@
 //     even a failure. The dial ends early only when nobody waits for it any more.
 //   - If a connection ends, the next command dials again. One dial therefore reconnects
 //     all commands that used the connection. If a connection is silent for a second after a
-//     command has begun, the server dials next to it (see standby.go).
+//     command has begun, the server dials a second one (see standby.go).
 //   - Before the first stream to a machine, the server performs the three-way match: the
 //     account that SSH authenticated, the pinned host key, and the plane's record for the
 //     agent's credential (R5). It repeats the match when it gets a new token, and in the
@@ -95,7 +95,7 @@ type Server struct {
 	copies        int // the number of copies that are running, started with OpCopy
 	retired       bool
 	stop          context.CancelFunc
-	closeListener func() error  // closes the listener
+	closeListener func() error
 	drained       chan struct{} // closed when a retired server has no clients any more
 	wg            sync.WaitGroup
 }

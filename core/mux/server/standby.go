@@ -6,17 +6,18 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// A network can forget a connection without telling either end, for example after a sleep or when a
+// A network can drop a connection without telling either end, for example after a sleep or when a
 // NAT mapping expires. Keepalives need up to 45 seconds to notice this. A person should not wait that
-// long, so the server dials a second connection as soon as the first one is silent for a command.
+// long, so the server dials a second connection as soon as the first one stays silent after a command
+// has started.
 //
-// The second connection replaces the first one only if not one byte has arrived on the first one from
-// the start of the command to the end of the new login. A slow command or a slow network therefore
-// never loses its connection. If the dial fails, the first connection stays.
+// The second connection replaces the first one only if the first one receives nothing between the start
+// of the command and the end of the new login. A slow command or a slow network therefore never loses
+// its connection. If the dial fails, the first connection stays.
 
 const (
-	// pingAfter is how long a connection can be silent before the server sends a keepalive. The
-	// answer tells a slow agent from a lost connection.
+	// pingAfter is how long a connection can be silent before the server sends a keepalive. The answer
+	// distinguishes a slow agent from a lost connection.
 	pingAfter = 200 * time.Millisecond
 	// standbyAfter is how long the server then waits before it dials. It waits at least three round
 	// trips.
@@ -50,8 +51,8 @@ func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 	})
 }
 
-// dialStandby dials next to a silent connection. It cancels the dial if something arrives on that
-// connection, or if the connection ends and no client waits for a new one.
+// dialStandby dials a second connection while the silent one stays open. It cancels the dial if the
+// silent connection receives data, or if that connection ends and no client waits for a new one.
 func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arrival <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -124,7 +124,7 @@ func (s Spec) Flags() []ufcli.Flag {
 		&ufcli.IntFlag{Name: "max-failed", Usage: "start no more machines after `N` failures; 0 means no limit"})
 }
 
-// withoutSSH says what replaces a command on a machine that no SSH reaches.
+// withoutSSH maps a command to its alternative for a machine without SSH access.
 var withoutSSH = map[string]string{
 	"exec":      "fleet order submit MACHINE -- CMD",
 	"logs":      "fleet logs MACHINE --request --wait",

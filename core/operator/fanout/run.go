@@ -63,7 +63,8 @@ func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	}}, nil
 }
 
-// resultDoc is fleet.result/v1. A command for one machine prints it if it has no document of its own.
+// resultDoc is fleet.result/v1. A command for one machine prints a resultDoc unless the command has its
+// own JSON document.
 type resultDoc struct {
 	Schema string `json:"schema"`
 	wire.Result
@@ -346,7 +347,7 @@ func (r *run) show(done result) {
 	case err != nil:
 		text := command.Wrap(label+": "+oneLine(err.Message), "  ") + "\n"
 		start := "  hint: "
-		for line := range strings.Lines(err.Hint) { // a line can end with a command, so lines stay apart
+		for line := range strings.Lines(err.Hint) { // a line can end with a command, so do not join lines
 			text += command.Wrap(start+oneLine(strings.TrimSpace(line)), "    ") + "\n"
 			start = "        "
 		}

@@ -12,11 +12,11 @@ type Session struct {
 	Forward bool              // ForwardAgent is on
 }
 
-// Session returns the options of a host for a command of the person.
+// Session returns the session options from the configuration of a host.
 func (r Resolver) Session(c *Config) Session {
 	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
 	for _, pattern := range c.dump.all("sendenv") {
-		if strings.IndexAny(pattern, "*?") == 0 { // it would replace HOME and PATH, which the server's AcceptEnv prevents for ssh
+		if strings.IndexAny(pattern, "*?") == 0 { // a leading wildcard could replace HOME and PATH, and no AcceptEnv filters them here
 			continue
 		}
 		for _, kv := range r.environ() {

@@ -69,7 +69,7 @@ type Resolver struct {
 // one.
 var ErrNoSSH = errors.New("no ssh program in PATH")
 
-// errNoAccount means that there is an ssh program, which is as useless as none.
+// errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like ErrNoSSH.
 var errNoAccount = errors.New("ssh does not run for a user ID without a passwd line")
 
 // noSSH returns the error for a task that needs ssh. why is ErrNoSSH or errNoAccount.
