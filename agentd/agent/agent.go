@@ -2,9 +2,8 @@
 //
 // agentd exits only after an explicit stop, for a restart or update that hands over
 // to another program, to get new groups (see AwaitsGroups), or on a signal (R29).
-// A refusal from the plane, an error, a
-// full disk, a missing network or a missing socket directory never makes it exit.
-// It reports such a state and tries again.
+// A refusal from the plane, an error, a full disk, a missing network or a missing socket directory
+// never makes it exit. It reports such a state and tries again.
 //
 // On an explicit stop, agentd creates the latch, reports `stopping` to the plane in a last check
 // with its own deadline, and exits. Some service managers do not check the latch and would start
@@ -80,7 +79,8 @@ type Agent struct {
 	// set them to the children that were started before a restart. After Run, pass them on to the
 	// program that replaces this one.
 	Children []int
-	// Groups is login.Groups.AtStart. It is passed on like Children.
+	// Groups holds the account's group IDs from when the process started (login.Groups.AtStart). Like
+	// Children, it is passed on to the program that replaces this one.
 	Groups []int
 	// Sockets are listening sockets that stay open during a restart. Before Run, set them to the
 	// sockets that were opened before the restart. After Run, pass them on to the program that

@@ -99,8 +99,8 @@ func (a *Agent) checkSoon() {
 	}
 }
 
-// checkAccepted passes on the requests and the announcement of orders in the plane's answer. It does
-// not wait.
+// checkAccepted hands the plane's requests to the answerers, and tells the order runner whether
+// orders are waiting. It does not block.
 func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)

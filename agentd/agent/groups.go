@@ -17,9 +17,10 @@ func (a *Agent) underSystemd(scope string) bool {
 	return a.record.Manager == "systemd" && a.record.Scope == scope && a.Getenv("INVOCATION_ID") != ""
 }
 
-// AwaitsGroups reports whether this process is about to exit, because the account's groups have
-// changed and systemd starts a system service with the current ones. No work must begin until then. If
-// ask is false, AwaitsGroups asks the system only after /etc/group has changed.
+// AwaitsGroups reports whether this process is about to exit to get new groups. If so, the caller
+// must not start work. When the account's groups have changed, AwaitsGroups makes a system service
+// exit, and systemd restarts it with the current groups. If ask is false, the groups are looked up
+// only if /etc/group has changed.
 func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	if ask || a.groups.Outdated() {
 		before := a.groups.Change()
@@ -33,7 +34,7 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	}
 	a.exiting.Do(func() {
 		a.Log.Info("the account's groups have changed; agentd exits, and systemd starts it again")
-		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600) // without the file, `agentd login` only does not wait
+		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600) // best effort: the file makes `agentd login` wait for the restart
 		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
 	})
 	return true

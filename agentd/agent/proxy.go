@@ -6,14 +6,15 @@ import (
 	"fleet.example/fleet/core/proxy"
 )
 
-// proxyState is the proxy setting in use. It is in memory, because a check waits for no disk (R17).
+// proxyState is the proxy setting in use. It is in memory, because a check must not wait for the disk
+// (R17).
 type proxyState struct {
 	proxy.Setting
 	err error // why the stored setting cannot be read
 }
 
-// loadProxy reads the stored setting. Without one, the variables of the service count. If the file
-// cannot be read, the setting in use stays.
+// loadProxy reads the stored setting. If none is stored, it uses the service's environment variables.
+// If the file cannot be read, it keeps the current setting.
 func (a *Agent) loadProxy() {
 	stored, err := proxy.Load(a.Dirs.Data)
 	next := &proxyState{proxy.FromEnv(os.Getenv), err}

@@ -37,7 +37,7 @@ type request struct {
 
 func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
 
-// offer replaces the request that waits. A nil time means that no request is open. Only the check
+// offer replaces the pending request. A nil time means that no request is open. Only the check
 // loop calls offer, so the send never blocks.
 func (w *answerer) offer(at *time.Time, lines int) {
 	select {
@@ -47,7 +47,7 @@ func (w *answerer) offer(at *time.Time, lines int) {
 	if at == nil {
 		return
 	}
-	// A time that cannot be encoded again would spoil the body of every later check.
+	// Every later check echoes this time, so ignore a time that cannot be encoded.
 	if _, err := at.MarshalText(); err == nil {
 		w.next <- request{*at, lines}
 	}
@@ -69,7 +69,7 @@ func (w *answerer) run(ctx context.Context, answer func(request)) {
 }
 
 // The plane can ask for probesPerWindow runs of the probes in probeWindow. Further requests wait. A
-// plane that was taken over could otherwise make the machine run its probes after every check.
+// compromised plane could otherwise make the machine run its probes after every check.
 const (
 	probesPerWindow = 5
 	probeWindow     = 5 * time.Minute
@@ -113,7 +113,7 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 		return nil
 	}
 	defer debug.FreeOSMemory() // the log and the compressor need several MiB
-	// Nobody can interrupt a read from a disk that hangs. If agentd exits or restarts meanwhile, this
+	// A read from a hung disk cannot be interrupted. If agentd exits or restarts meanwhile, this
 	// goroutine ends with the program.
 	read := make(chan []byte, 1)
 	go func() { read <- a.LogFile.Tail(cmp.Or(r.lines, wire.DefaultLogLines)) }()

@@ -200,7 +200,8 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 		if ok {
 			grant, valid = s.Tokens.Check(secret.Of(t))
 		}
-		// If agentd restarts for new groups, the token is about to end. The client then asks for a new one.
+		// If agentd restarts for new groups, all tokens become invalid. Refuse this one now, so that the
+		// client asks for a new one.
 		if !valid || !loopback.Admit(r) || s.awaitsGroups(r, false) {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return

@@ -53,8 +53,8 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
 }
 
-// switchProtocol switches the client's connection to a protocol, and calls serve() with it. header contains
-// further lines of the response.
+// switchProtocol switches the client's connection to a protocol, and passes the connection to
+// serve(). header holds extra response header lines, each ending in CRLF.
 func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(net.Conn)) error {
 	near, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package capacity measures what the machine can take: processors, load, free memory, free disk
+// Package capacity measures the machine's resources: processors, load, free memory, free disk
 // space and running work. It must not know the plane or the probes.
 //
 // A check takes the last values from memory, so a disk that hangs delays only the Reader (R17).
@@ -108,7 +108,8 @@ func (r *Reader) Read() {
 	}
 }
 
-// floors says which limits of the blockers disk_floor and memory_floor the machine is below (R30).
+// floors has one flag for each threshold of the blockers disk_floor and memory_floor. A flag is true
+// while the machine is below that threshold (R30).
 type floors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
 
 func floorsOf(c wire.Capacity) floors {
@@ -128,7 +129,7 @@ func steadyBytes(reported, measured int64) int64 {
 }
 
 // steadyLoad rounds a load to a multiple of 0.5. The reported load stays until the measured load
-// differs by 0.4 and by an eighth.
+// differs from it by at least 0.4 and at least 12.5 percent.
 func steadyLoad(reported, measured float64) float64 {
 	if math.Abs(measured-reported) < max(0.4, reported/8) {
 		return reported

@@ -146,7 +146,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	defer unlock()
 	// Update first. If the update fails, the machine keeps its version and its keys.
 	if machine != "" {
-		if err := e.proxy.apply(ctx, e.Notef); err != nil { // the update needs an answered check
+		if err := e.proxy.apply(ctx, e.Notef); err != nil { // the update succeeds only if the new version reaches the plane
 			return err
 		}
 		if err := e.updateOlder(ctx, bundle); err != nil {

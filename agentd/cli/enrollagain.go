@@ -44,7 +44,8 @@ func (e *enrolling) askWhetherDeleted(ctx context.Context) bool {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	// A check from a second process would look like a copied disk, so this request only reads.
+	// A check from a second process would make the plane suspect a cloned machine, so send a read-only
+	// request instead.
 	_, _, err = client.Material(ctx, cred, wire.MaterialURL, 1)
 	var r *plane.Refusal
 	return errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine

@@ -55,7 +55,7 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs)
 		if d.Runtime, err = filepath.Abs(d.Runtime); err != nil {
 			return err
 		}
-		// The service files name the directory as the service record spells it.
+		// Use the path from the service record, because the service files contain that exact spelling.
 		if rec, err := installation.ReadService(d.Data); err == nil && sameFile(rec.DataDir, d.Data) {
 			d.Data = rec.DataDir
 		}
@@ -78,7 +78,7 @@ func sameFile(a, b string) bool {
 	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
-// maintain lets the fleet-plugins beside this program update or remove the installation. Package
+// maintain runs fleet-plugins from this program's directory to update or remove the installation. Package
 // plugins/maintain defines the arguments and the output.
 func maintain(ctx context.Context, c *command.Call, d place.Dirs, args ...string) (*wire.Install, error) {
 	dir, err := programDir()

@@ -30,7 +30,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	}
 	// systemd restarts the agent even after exit code 0. The stop affects only this host.
 	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
-		// Wait for the SIGTERM of the stop. After an earlier exit, the unit would count as failed.
+		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, startWait)

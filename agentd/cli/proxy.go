@@ -59,8 +59,9 @@ func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return planProxy(ctx, c, d, proxy.Choice{}).apply(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
 }
 
-// proxyPlan is a change of the machine's proxy setting. A setting is stored only after the plane has
-// answered with it, because a wrong one would cut off a machine that SSH does not reach.
+// proxyPlan is a change of the machine's proxy setting. A setting is stored only after a test request
+// that uses it has reached the plane. A wrong setting would cut off a machine that SSH does not
+// reach.
 type proxyPlan struct {
 	dirs   place.Dirs
 	stored *proxy.Setting // nil: none
@@ -82,7 +83,8 @@ func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.
 func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
 
 // apply makes the change during an install, and reports the result with notef(). If the login's proxy
-// fails, the install goes on: many proxies serve only the internet, and the plane is inside.
+// fails, the install goes on: many proxies serve only the internet, and the plane can be on the
+// internal network.
 func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error {
 	if p.next == nil {
 		return nil
@@ -109,7 +111,7 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 			return err
 		}
 		defer client.Close()
-		// A refusal and a wrong clock both show that the plane's certificate has arrived.
+		// A refusal or a clock error still proves that the connection reached the plane.
 		if err := client.Reach(ctx); err != nil && !errors.As(err, new(*plane.Refusal)) && !errors.As(err, new(*plane.ClockError)) {
 			return fault.New(fault.Unreachable, "plane_unreachable", "%w; the proxy setting is unchanged", err)
 		}

@@ -28,13 +28,13 @@ import (
 // Only a running agent can tell the plane how an order ended. An uninstall that runs as an order
 // therefore has two parts:
 //
-//  1. The order checks everything that can refuse the uninstall, drains the machine so that no new
+//  1. The order checks everything that can prevent the uninstall, drains the machine so that no new
 //     work starts, starts the second part as a process of its own, and ends.
-//  2. The second part waits until the plane knows the end of the order. It then checks again and
+//  2. The second part waits until the plane has the result of the order. It then checks again and
 //     removes the installation. If that fails, it ends the drain and logs the error code.
 //
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
-// two parts would otherwise close the only way to the machine.
+// two parts would otherwise leave the machine unreachable.
 
 // reportWithin limits how long the second part waits for the end of the order and its report.
 const reportWithin = 5 * time.Minute
@@ -130,7 +130,8 @@ func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return err
 }
 
-// orderUnreported reports whether the session belongs to an order whose end the plane does not know.
+// orderUnreported reports whether the session belongs to an order whose result has not reached the
+// plane yet.
 func orderUnreported(d place.Dirs, session string) bool {
 	j, _, err := order.Open(readOnlyJournal{order.Disk(filepath.Join(d.Data, place.OrdersFile))})
 	if err != nil {

@@ -38,7 +38,7 @@ func update(ctx context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-// updateOlder updates a registered agent if the enrollment has a newer version.
+// updateOlder updates a registered agent if b has a newer version.
 func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !artifact.Newer(b.Version(), enroll.CurrentVersion(e.dirs.Data)) {
 		return nil
@@ -46,8 +46,8 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	return e.update(ctx, b)
 }
 
-// place is Bundle.Place, with one exception: an admitted machine that has a newer version keeps this
-// version and its keys for artifacts. The keys in an old bundle are possibly outdated.
+// place is Bundle.Place, with one exception: an admitted machine with an intact version newer than b
+// keeps its version and its artifact signers, because the keys in an old bundle may be outdated.
 func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
@@ -55,7 +55,7 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	return b.Place(e.dirs.Data, e.signers)
 }
 
-// settleVersion compares the running agent with the version of the enrollment. It updates the agent,
+// settleVersion compares the running agent with the version in b. It updates the agent,
 // or says why the agent keeps its version.
 func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
@@ -71,7 +71,7 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	return nil
 }
 
-// update switches the agent to the version of the enrollment, with the steps of agentd update.
+// update switches the agent to the version in b, with the steps of agentd update.
 func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 	if err := b.Store(e.dirs.Data); err != nil {
 		return err

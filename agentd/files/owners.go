@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The limits of the cache of owners: its entries, and their age.
+// The owners cache is emptied when it reaches this size or this age.
 const (
 	maxOwners = 1024
 	ownersFor = 5 * time.Second

@@ -100,7 +100,7 @@ func Adopt(data string) error {
 	return Claim(data)
 }
 
-// MarkShared records that another host than the owner of data uses the home.
+// MarkShared records that the installation in data shares its home directory with another host.
 func MarkShared(data string) error {
 	return os.WriteFile(filepath.Join(data, place.SharedFile), nil, 0o600)
 }

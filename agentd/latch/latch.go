@@ -1,9 +1,10 @@
 // Package latch manages the files that record an explicit stop (R29) and a drain. Both survive reboot,
-// login, install, update and rollback. Only a person removes them. The unit of the service checks the
-// file of a stop, so that the service manager does not start agentd again.
+// login, install, update and rollback. Only a person removes them. The service unit checks for the
+// stop file, so that the service manager does not start agentd again.
 //
-// People stop and drain machines whose disk is full or read-only. Such a latch is kept in the runtime
-// directory, where it lasts until a reboot. Persist moves it when the disk works again.
+// Stop and drain must also work when the disk is full or read-only. The latch is then kept in the
+// runtime directory, where it lasts until a reboot. Persist moves it to the data directory when the
+// disk works again.
 //
 // The package does not know how agentd reacts to a latch.
 package latch
@@ -63,11 +64,12 @@ func (l Latch) Clear() error {
 // because nothing shows that a person has set it.
 func (l Latch) Present() bool { return l.inRuntime() || exists(l.lasting) }
 
-// Temporary reports whether the latch is on, but ends with a reboot. The service manager does not see
-// such a latch.
+// Temporary reports whether the latch exists only in the runtime directory, which a reboot empties.
+// The service manager does not see such a latch.
 func (l Latch) Temporary() bool { return l.inRuntime() && !exists(l.lasting) }
 
-// inRuntime ignores a file of another account, because the runtime directory can be below /tmp.
+// inRuntime reports whether the temporary file exists. It ignores a file of another account, because
+// the runtime directory can be below /tmp.
 func (l Latch) inRuntime() bool {
 	_, err := durable.ReadPrivate(l.temporary, 256)
 	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil

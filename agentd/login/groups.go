@@ -15,8 +15,9 @@ import (
 // its groups, so it keeps a group that the account has lost. Groups is safe for concurrent use.
 type Groups struct {
 	Account string
-	// Inherited means that this process has the groups of a service manager that can be much older.
-	// Otherwise a difference at the start is intended, as with SupplementaryGroups= or in a container.
+	// Inherited means that this process got its groups from a long-running service manager, so they can
+	// be outdated from the start. If it is false, a difference at startup counts as intended, as with
+	// SupplementaryGroups= or in a container.
 	Inherited bool
 	// AtStart has the account's groups when this process began. If it is nil, the first comparison sets
 	// it. A program that replaces this one in the same process must get the value.

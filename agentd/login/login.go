@@ -1,4 +1,4 @@
-// Package login gives sessions what an SSH login of the account has: variables, umask and limits.
+// Package login gives sessions the environment variables, umask and limits of an SSH login.
 //
 // agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH
 // connection is a real login. fleet runs `agentd login` once on each connection. That process reads
@@ -30,7 +30,8 @@ import (
 // maxEnv limits the variables of a login, in bytes.
 const maxEnv = 128 << 10
 
-// ownVariables describe one connection or one shell, or agentd sets them for each session.
+// ownVariables are not copied from a login. Either they describe one connection or shell, or agentd
+// sets them for each session.
 var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
@@ -114,7 +115,7 @@ func Umask(ctx context.Context, service int) int {
 }
 
 // Environ appends the variables of the context's login to those of the service. The last value of a
-// variable counts. PATH also keeps the service's directories, so that no script loses a program.
+// variable wins. PATH also keeps the service's directories, so that scripts still find the programs there.
 func Environ(ctx context.Context, service []string) []string {
 	l := of(ctx)
 	if l == nil {

@@ -36,8 +36,9 @@ const (
 	Every = 5 * time.Minute
 	// firstRetry replaces Every after a probe has found a blocker. The time then doubles up to Every.
 	firstRetry = 15 * time.Second
-	// numbersFor is how long regular runs keep findings in which only numbers have changed. New
-	// numbers after each run would change every tenth check of an idle machine with a warning.
+	// numbersFor is how long scheduled runs keep the old findings if the new ones differ only in
+	// numbers, such as free bytes. Otherwise, an idle machine with a warning would send a changed check
+	// body after every run.
 	numbersFor = 30 * time.Minute
 	deadline   = time.Minute
 	maxOutput  = 1 << 20

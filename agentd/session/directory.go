@@ -14,9 +14,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// People need a session to repair a disk that is full or read-only. If the data directory cannot take a
-// new session, its directory is therefore created in the runtime directory (the reserve). A session
-// never moves. The reserve is usually in memory, so its sessions keep less output.
+// People need a session to repair a disk that is full or read-only. If a session's directory cannot
+// be created in the data directory, it is created in the "reserve", a subdirectory of the runtime
+// directory. A session never moves. The reserve is usually in memory, so its sessions keep less
+// output.
 const (
 	reserveLimit = 4 << 20  // the output of one session in the reserve, in bytes
 	reserveBytes = 16 << 20 // all ended sessions in the reserve
@@ -95,8 +96,8 @@ func (m *Manager) makeDir(id string, record []byte) (string, error) {
 	return dir, nil
 }
 
-// nearlyFull reports whether a file system lacks the room for a session. One without a limit reports a
-// total of zero.
+// nearlyFull reports whether a file system lacks the room for a session. A file system without a
+// limit reports zero total blocks or inodes.
 func nearlyFull(dir string) bool {
 	var st unix.Statfs_t
 	return unix.Statfs(dir, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes)

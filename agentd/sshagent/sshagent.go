@@ -1,8 +1,8 @@
 // Package sshagent lets sessions use the ssh-agent of a person who is attached.
 //
 // A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same,
-// so SSH_AUTH_SOCK works again after a reconnect. If several clients lend one, the newest answers,
-// because the connection of an older one can be lost without notice.
+// so SSH_AUTH_SOCK works again after a reconnect. If several clients lend an ssh-agent, requests go
+// to the newest client, because an older connection may have been lost without notice.
 //
 // The package does not know HTTP or what the requests mean.
 package sshagent
@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// answerTimeout limits one request. A person possibly has to confirm it or touch a key.
+	// answerTimeout limits one request. A person may have to confirm it or touch a key.
 	answerTimeout = 2 * time.Minute
 	// maxPrograms limits the open connections to one socket.
 	maxPrograms = 256

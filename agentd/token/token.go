@@ -35,7 +35,7 @@ type entry struct {
 	Grant
 }
 
-// Grant is what a token stands for.
+// Grant holds the scope and the login environment of a token.
 type Grant struct {
 	Scope string         // the workspace to which the token is limited, or "" for no limit
 	Login *wire.SSHLogin // can be nil; never changed

@@ -90,7 +90,7 @@ func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
 	for {
 		line, err := r.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			if bytes.ContainsRune(line, '\r') { // no crash leaves this, and the "line" can be the whole log
+			if bytes.ContainsRune(line, '\r') { // not a torn write: with CR line ends, this "line" can be the whole log
 				return last, 0, errors.New("its lines end with CR instead of LF")
 			}
 			break

@@ -59,7 +59,7 @@ smaller, but its free space is used again.`,
 	}
 }
 
-// showExport lets export() write the log to a new file, verifies this file and prints the result.
+// showExport calls export() to write the log to a new file, verifies this file and prints the result.
 func showExport(c *command.Call, export func(io.Writer) error) error {
 	file := c.Arg(0)
 	x := admin.Exported{Schema: admin.SchemaExported, File: file}

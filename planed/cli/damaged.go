@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// checkDamaged is planed check for a store that does not open. It names what can be saved.
+// checkDamaged is planed check for a store that does not open. It reports which audit entries can be saved.
 func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	dir := filepath.Dir(damage.Path)
 	r, err := datadir.Salvage(dir, io.Discard)

@@ -365,7 +365,7 @@ func (g *Gate) Only(version int64) bool {
 	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.twice
 }
 
-// explainReadOnly adds the remedy to the error of a write that the sandbox of the unit refuses. The
+// explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The
 // remedy is part of the message, because a rotation reports only messages.
 func explainReadOnly(err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)

@@ -12,7 +12,7 @@ import (
 // Wish is a request to a machine, made by a person or a token.
 type Wish struct {
 	Kind string
-	// Lines is how many lines of the log are wanted. 0 means wire.DefaultLogLines.
+	// Lines is the number of log lines to upload. 0 means wire.DefaultLogLines.
 	Lines int
 	// OlderThan restricts a rotation to credentials that are at least this old.
 	OlderThan time.Duration
@@ -34,7 +34,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	case wire.RequestLogs:
 		at, replaces = &r.Asked.Logs, cmp.Or(w.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
 	case wire.RequestProbe:
-		at, replaces = &r.Asked.Probe, true // the probes for the open request have possibly run already
+		at, replaces = &r.Asked.Probe, true // the probes for the open request may have run already
 	case wire.RequestRotate:
 		at, replaces = &r.Asked.Rotate, r.elsewhere(w.CredentialKind)
 	default:

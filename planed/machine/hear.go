@@ -144,7 +144,7 @@ func capacity(c *wire.Capacity) *wire.Capacity {
 	return c
 }
 
-// answers returns the reported kinds of requests that this plane knows.
+// answers filters the request kinds that an agent reports, and keeps those that this plane supports.
 func answers(reported []string) (known []string) {
 	for _, kind := range []string{wire.RequestLogs, wire.RequestProbe} {
 		if slices.Contains(reported, kind) {

@@ -30,7 +30,7 @@ const (
 	PriceRead       Price = 1 // for a request that fetches material, or repeats a rotation whose answer was lost
 	PriceWrite      Price = 2 // for a request that changes the machine's row, or gets a certificate
 	PriceCredential Price = 5 // for a request that stages a secret or key, and again for the first use of that secret or key
-	PriceUpload     Price = 8 // for the upload of a log; uploads have a Meter of their own, so that they never cost a check
+	PriceUpload     Price = 8 // for the upload of a log; uploads have a Meter of their own, so that they never use up the credit for checks
 	credit          Price = 48
 )
 

@@ -22,7 +22,7 @@ type OrderFilter struct {
 	Now       time.Time
 }
 
-// MachineRequest is what all requests of a machine about its orders and its log have in common.
+// MachineRequest holds the fields that a machine's order requests and log uploads share.
 type MachineRequest struct {
 	Machine   string
 	Presented machine.Proof

@@ -15,9 +15,10 @@ import (
 )
 
 // Hosts that share a home also share the directories of the service files. An installation must never
-// write or remove the service files of another one. The first installation of a home has the name
-// serviceName. Each further one adds the name of its data directory. An install creates its
-// installation ID before it looks for others, so at most one of two concurrent installs is the first.
+// write or remove the service files of another one. The service of the first installation in a home
+// is named serviceName. Each later installation appends the name of its data directory. An install
+// creates its installation ID before it looks for others, so at most one of two concurrent installs
+// is the first.
 
 func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
 

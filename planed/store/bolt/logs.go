@@ -15,8 +15,8 @@ import (
 
 var (
 	bucketLog = []byte("log") // machine ID → logRecord
-	// bucketLogText maps a machine ID to the packed log. The sequence of the bucket is the size of
-	// all its values.
+	// bucketLogText maps a machine ID to the packed log. The bucket's sequence number stores the total
+	// size of its values, in bytes.
 	bucketLogText = []byte("log_text")
 )
 
@@ -26,7 +26,8 @@ type logRecord struct {
 	Truncated   bool      `json:"truncated,omitempty"`
 }
 
-// expired is also true for an upload far in the future, so that a wrong clock keeps no log for years.
+// expired is also true for an upload far in the future, so that a log stored under a wrong clock is
+// not kept for years.
 func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Abs() >= wire.LogLife }
 
 // UploadLog implements store.Logs.
@@ -63,8 +64,8 @@ func (s *Store) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUplo
 	})
 }
 
-// uploadInMemory judges the credential and charges the machine. open reports whether the credential
-// is accepted and the upload answers the open request.
+// uploadInMemory verifies the credential and applies the machine's upload rate limit. open reports
+// whether the credential is accepted and the upload answers the open request.
 func (s *Store) uploadInMemory(u store.LogUpload) (standing identity.Standing, open bool, err error) {
 	sh, h := s.hot(u.Machine)
 	defer sh.mu.Unlock()

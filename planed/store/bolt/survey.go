@@ -27,9 +27,9 @@ const (
 
 // survey reads the pages of a bbolt file without trusting them.
 //
-// bbolt maps its file into memory and follows every number in it. A short file ends the process with
-// SIGBUS, a bad page with a panic, and a cycle of pages with a stack overflow, which no program can
-// recover from. So bbolt gets a file only after a survey has shown that
+// bbolt maps its file into memory and trusts every page number and offset in it. A short file ends
+// the process with SIGBUS, a bad page with a panic, and a cycle of pages with a stack overflow, which
+// no program can recover from. So bbolt gets a file only after a survey has shown that
 //
 //   - every page of the tree is in the file, and every element is in its page,
 //   - no page is used twice, or is both used and free,
@@ -81,7 +81,7 @@ func (s *survey) run() {
 }
 
 // newestMeta returns the meta page that bbolt uses, without the page header. One unreadable meta page
-// is no damage, because a crash can leave one.
+// does not count as damage, because a crash can leave one.
 func (s *survey) newestMeta() (newest []byte) {
 	for n := range uint64(2) {
 		b := make([]byte, headerSize+metaSize)
@@ -106,7 +106,7 @@ func (s *survey) take(id uint64) bool {
 	return true
 }
 
-// page takes and reads a page with its overflow pages. It returns nil if that fails.
+// page reads a page and its overflow pages, and marks them as used. It returns nil if that fails.
 func (s *survey) page(id uint64, depth int) []byte {
 	if depth >= maxDepth {
 		return nil

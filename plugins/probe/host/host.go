@@ -174,8 +174,9 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 var killSettings = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
 	"KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers"}
 
-// killedAtLogout checks whether systemd-logind kills the agent at a logout. It kills the processes in
-// the scope of the login session, also if the account lingers. The probe has the cgroup of the agent.
+// killedAtLogout checks whether systemd-logind kills the agent at a logout. logind kills the
+// processes in the scope of the login session, even if the account lingers. The probe runs in the
+// agent's cgroup, so /proc/self/cgroup shows the agent's scope.
 func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Init != "systemd" {
 		return nil, nil

@@ -13,7 +13,7 @@ import (
 // Exit codes of launchctl. They are the error numbers of macOS.
 const (
 	exitNotLoaded  = 3  // ESRCH
-	exitIO         = 5  // EIO: bootstrap returns it for seconds after a bootout, and for lasting causes
+	exitIO         = 5  // EIO: bootstrap returns it for a few seconds after a bootout, but also for permanent failures
 	exitInProgress = 36 // EINPROGRESS
 	exitAlready    = 37 // EALREADY: another operation is in progress, possibly the removal of the job
 )
@@ -35,7 +35,7 @@ func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error))
 	}
 }
 
-// bootout unloads the job, and returns when no domain has it any more. A login at the screen can
+// bootout unloads the job, and returns when no domain has it any more. A graphical login can
 // load the job into "gui" while it is loaded in "user".
 func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return settle(ctx, s, func() (bool, error) {

@@ -219,7 +219,7 @@ func execStart(argv []string) string {
 // unconfined_server_domtrans in Fedora's selinux-policy. A label on the agent's own programs would
 // not survive a relabeling of the disk.
 func throughEnv(argv []string) []string {
-	if strings.Contains(argv[0], "=") { // env would take the path for a variable
+	if strings.Contains(argv[0], "=") { // env would parse the path as a variable assignment
 		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)
 	}
 	return append([]string{"/usr/bin/env"}, argv...)
