@@ -1,6 +1,7 @@
 package signed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -44,6 +45,9 @@ type addresses struct {
 	refused  []string         // checks that are sent to these hosts are refused
 	retiring string           // host of the retiring URL
 	coming   string           // host of the new URL in the widen step; an owner must reach the plane there before machines do
+	// abandoned is the new URL of a rotation that was aborted after machines were sent there. A machine
+	// can still use it, so later statements and the plane's certificate must name it.
+	abandoned string
 }
 
 var _ rotation.Material = (*URL)(nil)
@@ -176,6 +180,9 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	if target := p.byNumber[s.Target()]; target != "" {
 		p.url = target
 	}
+	if s.Running() && s.Run.From > s.Run.To { // an abort has signed the old URL again
+		p.abandoned = p.byNumber[s.Run.To]
+	}
 	if old := p.byNumber[s.Retiring()]; slices.Contains(accepted, old) {
 		p.retiring = hostOf(old)
 	}
@@ -217,17 +224,19 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 }
 
 // Erase implements rotation.Material. For a URL, it deletes nothing: it writes the URL of the given
-// version to plane.json as the current one, and moves the previous one to the list of former URLs.
+// version to plane.json as the current one, and adds the retired one to the list of former URLs.
 func (u *URL) Erase(keep int64) error {
-	url := u.now.Load().byNumber[keep]
+	now := u.now.Load()
+	url := now.byNumber[keep]
 	if url == "" {
 		return fmt.Errorf("version %d of the URL is unknown", keep)
 	}
 	p, err := datadir.Update(u.Dir, func(p *datadir.Plane) {
-		if p.URL == url {
+		retired := cmp.Or(now.abandoned, p.URL)
+		if retired == url {
 			return
 		}
-		p.Former = append([]string{p.URL}, slices.DeleteFunc(p.Former, func(f string) bool { return f == url || f == p.URL })...)
+		p.Former = append([]string{retired}, slices.DeleteFunc(p.Former, func(f string) bool { return f == url || f == retired })...)
 		p.Former = p.Former[:min(len(p.Former), maxFormer)]
 		p.URL = url
 	})
@@ -240,11 +249,12 @@ func (u *URL) Erase(keep int64) error {
 	return nil
 }
 
-// Only reports whether plane.json has the URL of this version.
+// Only reports whether plane.json has the URL of this version, and the retired URL as a former one.
 func (u *URL) Only(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.now.Load().byNumber[version] == u.plane.URL
+	now := u.now.Load()
+	return now.byNumber[version] == u.plane.URL && (now.abandoned == "" || slices.Contains(u.plane.Former, now.abandoned))
 }
 
 // Check returns an error if a rotation to the URL in the statement could not succeed.

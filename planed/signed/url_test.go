@@ -132,12 +132,11 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			t.Fatal(err)
 		}
 		st.s.Run.ProvedAt = t0
-		if u.Only(version) == back {
-			if err := u.Erase(version); err != nil {
-				t.Fatal(err)
-			}
-		} else if !back {
-			t.Fatal("the URL is in place already")
+		if u.Only(version) {
+			t.Fatal("the engine would end the rotation without writing plane.json")
+		}
+		if err := u.Erase(version); err != nil {
+			t.Fatal(err)
 		}
 		// The plane is killed after it wrote plane.json, but before the store recorded the end of
 		// the rotation.
@@ -151,12 +150,10 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			t.Fatalf("%+v", st.s.Run)
 		}
 		u = start(t, dir, st)
-		if !back {
-			judge(from, false, true)
-		}
+		judge(from, false, true)
 		judge(to, false, false)
 		p, err := datadir.Load(dir)
-		if err != nil || "https://"+to != p.URL || u.Current() != p.URL || !back && !slices.Equal(p.Former, []string{placeA}) {
+		if err != nil || "https://"+to != p.URL || u.Current() != p.URL || !slices.Equal(p.Former, []string{"https://" + from}) {
 			t.Fatalf("%+v, %v", p, err)
 		}
 		if v, ok := u.Now().Want(1); !ok || v != version {
