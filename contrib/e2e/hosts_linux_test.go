@@ -99,9 +99,6 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 	if err := w.lab.Restore(t.Context(), h); err != nil {
 		t.Fatal(err)
 	}
-	// If the reset has reached only fleet, the shell with the lock lives until sshd's TCP keepalive
-	// fails. The test ends that shell instead of waiting for hours.
-	w.sh(h, "eve", `for l in ~/.local/share/fleet-agent/*/install.lock; do read -r pid rest <"$l" && kill -KILL "$pid"; done; true`)
 	w.reinstall(h, "eve")
 
 	// A person presses Ctrl-C.

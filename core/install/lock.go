@@ -26,6 +26,10 @@ import (
 // now create the link again. It therefore reads the lock once more, sees that the lock has changed,
 // and starts again.
 //
+// If the holder's connection was cut, its sshd notices this only when it sends something. A shell that
+// finds the lock taken therefore writes an empty line to the holder's standard error. The other end of
+// a dead connection answers with a reset, and the holder ends. This needs Linux.
+//
 // The exit status is 90 if a living process has the lock, and 92 if the lock is free but the disk has
 // no room for it.
 const lockScript = `
@@ -73,7 +77,10 @@ for try in 1 2 3 4 5 6 7 8 9; do
   [ -n "$held" ] || { at=$l; continue; }
   set -- ${held%.}
   [ "$*" = "$me" ] && exit 0
-  lives "$@" && exit 90
+  if lives "$@"; then
+    [ -p "/proc/$1/fd/2" ] && (echo >>"/proc/$1/fd/2") 2>/dev/null
+    exit 90
+  fi
   at=$l.after.$1.$2.$3
 done
 exit 91`
@@ -141,7 +148,8 @@ func locked(exit string) error {
 	case "0":
 		return nil
 	case "90":
-		return fault.New(fault.Refused, "install_running", "another install for this account is running on the machine").WithHint("wait for it to end, then run this again")
+		return fault.New(fault.Refused, "install_running", "another install for this account is running on the machine").
+			WithHint("wait for it to end, then run this again. If that install has lost its connection, end its shell on the machine: the process ID is the first word of install.lock in the agent's data directory")
 	case "92":
 		return fault.New(fault.Failure, wire.CodeDiskFull, "cannot lock the data directory on the machine: the disk is full, or the account is over its quota").
 			WithHint("delete files on the machine, then run this again")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,10 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	stderr, err := shell.StderrPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -51,6 +56,9 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 	stdin.Close()
 	if _, err := io.Copy(io.Discard, stdout); err != nil {
 		t.Fatal(err)
+	}
+	if sent, _ := io.ReadAll(stderr); runtime.GOOS == "linux" && string(sent) != "\n" {
+		t.Errorf("the holder's sshd got %q to send, so it would not notice a dead connection", sent)
 	}
 	zombie(t, shell.Process.Pid)
 	if code := lockAs(t, dir); code != 0 {
