@@ -79,7 +79,8 @@ func (r *replay) add(out []byte, b byte) []byte {
 	return out
 }
 
-// sequence filters one complete escape sequence. It removes queries and reportingModes.
+// sequence filters one complete escape sequence. It removes queries, and requests to switch
+// reportingModes on.
 func (r *replay) sequence(s []byte) []byte {
 	if s[1] != '[' {
 		if s[1] == 'Z' || s[1] == '\\' { // DECID, and the end of a string, which add has handled
@@ -100,10 +101,10 @@ func (r *replay) sequence(s []byte) []byte {
 		var others []string
 		for mode := range strings.SplitSeq(string(s[3:len(s)-1]), ";") {
 			r.reporting = slices.DeleteFunc(r.reporting, func(m string) bool { return m == mode })
-			if !slices.Contains(reportingModes, mode) {
-				others = append(others, mode)
-			} else if function == "?h" {
+			if function == "?h" && slices.Contains(reportingModes, mode) {
 				r.reporting = append(r.reporting, mode)
+			} else {
+				others = append(others, mode)
 			}
 		}
 		if others == nil {
