@@ -44,7 +44,7 @@ func addAssignments(env []string, text string) []string {
 		if n := len(v); n >= 2 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
 			v = v[1 : n-1]
 		}
-		if v = expand(v, env, &room); room < 0 {
+		if v = expand(v, env, &room, 0); room < 0 {
 			break
 		}
 		env = append(env, k+"="+v)
@@ -52,17 +52,50 @@ func addAssignments(env []string, text string) []string {
 	return env
 }
 
+// maxNesting limits the depth of ${A:-${B:-…}}. Deeper text stays as it is.
+const maxNesting = 16
+
 // expand replaces the variables in s, and subtracts the length of their values from room.
-func expand(s string, env []string, room *int) string {
-	return os.Expand(s, func(name string) string {
+func expand(s string, env []string, room *int, depth int) string {
+	if depth > maxNesting {
+		return s
+	}
+	value := func(name string) string {
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookup(env, name)
 		if strings.HasPrefix(operation, "-") && v == "" || strings.HasPrefix(operation, "+") && v != "" {
-			return expand(operation[1:], env, room)
+			return expand(operation[1:], env, room, depth+1)
 		}
 		if *room -= len(v); *room < 0 {
 			return ""
 		}
 		return v
-	})
+	}
+	var out strings.Builder
+	for { // os.Expand alone would end a nested ${…} at the first closing brace
+		before, rest, _ := strings.Cut(s, "${")
+		out.WriteString(os.Expand(before, value))
+		end := closingBrace(rest)
+		if end < 0 {
+			return out.String() + s[len(before):]
+		}
+		out.WriteString(value(rest[:end]))
+		s = rest[end+1:]
+	}
+}
+
+// closingBrace returns the index of the first } in s that has no { of its own, or -1.
+func closingBrace(s string) int {
+	open := 0
+	for i, c := range s {
+		switch c {
+		case '{':
+			open++
+		case '}':
+			if open--; open < 0 {
+				return i
+			}
+		}
+	}
+	return -1
 }

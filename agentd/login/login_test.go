@@ -71,10 +71,10 @@ func TestOnlyUnintendedGroupsAreReported(t *testing.T) {
 	}
 }
 
-const environmentD = "# A=comment\nB = \"$A b\"\nC=${NONE:-c}${A:+:$A}${NONE:+x}\nnonsense\n"
+const environmentD = "# A=comment\nB = \"$A b\"\nC=${NONE:-c}${A:+:$A}${NONE:+x}\nnonsense\nD=${NONE:-${A}}${A:-${B}}${\n"
 
 func TestEnvironmentDExpandsVariables(t *testing.T) {
-	if got := strings.Join(addAssignments([]string{"A=a"}, environmentD), ","); got != "A=a,B=a b,C=c:a" {
+	if got := strings.Join(addAssignments([]string{"A=a"}, environmentD), ","); got != "A=a,B=a b,C=c:a,D=aa${" {
 		t.Error(got)
 	}
 }
