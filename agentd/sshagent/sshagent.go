@@ -95,8 +95,8 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 	slots := make(chan struct{}, maxPrograms)
 	for {
 		slots <- struct{}{}
-		c, err := l.Accept()
-		if err != nil {
+		c, ok := socket.Accept(l)
+		if !ok {
 			return
 		}
 		l.wg.Go(func() {

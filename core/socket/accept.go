@@ -1,0 +1,19 @@
+package socket
+
+import (
+	"errors"
+	"net"
+	"time"
+)
+
+// Accept returns the next connection, or false if l was closed. It tries again after any other error,
+// such as a lack of file descriptors: clients would hang at a socket that is open but accepts nobody.
+func Accept(l net.Listener) (net.Conn, bool) {
+	for {
+		c, err := l.Accept()
+		if err == nil || errors.Is(err, net.ErrClosed) {
+			return c, err == nil
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
