@@ -35,7 +35,11 @@ func at(d place.Dirs, name, word string) Latch {
 
 // Set turns the latch on.
 func (l Latch) Set() error {
-	if err := l.write(l.lasting); err != nil && !exists(l.lasting) && l.write(l.temporary) != nil {
+	err := l.write(l.lasting)
+	if err == nil || exists(l.lasting) {
+		return nil
+	}
+	if installation.CheckPrivate(filepath.Dir(l.temporary)) != nil || l.write(l.temporary) != nil {
 		return fmt.Errorf("cannot record that the agent is %s: %w", l.word, err)
 	}
 	return nil
