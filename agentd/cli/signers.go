@@ -43,7 +43,7 @@ func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 }
 
 func addSigners(_ context.Context, c *command.Call, d place.Dirs) error {
-	keys, err := io.ReadAll(io.LimitReader(c.Stdin, maxKeyFile+1))
+	keys, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot read the public keys: %w", err)

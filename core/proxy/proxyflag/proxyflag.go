@@ -60,7 +60,7 @@ func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 
 func readFile(c *command.Call, name string) (string, error) {
 	if name == "-" {
-		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Stdin), proxy.MaxText+1))
+		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Input()), proxy.MaxText+1))
 		return string(b), err
 	}
 	b, err := textfile.ReadFile(c.File(name), proxy.MaxText)
