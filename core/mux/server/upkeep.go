@@ -27,7 +27,7 @@ type Upkept struct {
 
 // upkeep starts Config.Upkeep in the background, once per connection. Serve waits until it has
 // ended. The caller holds g.mu.
-func (g *agent) upkeep(runGuarded string) {
+func (g *agent) upkeep(runs string) {
 	s := g.server
 	if s.Upkeep == nil || g.attended {
 		return
@@ -43,7 +43,7 @@ func (g *agent) upkeep(runGuarded string) {
 			case <-ctx.Done():
 			}
 		})
-		s.Upkeep(ctx, Upkept{Hello: g.hello, Conn: g.conn, Runs: runGuarded, Say: g.sendOutput,
+		s.Upkeep(ctx, Upkept{Hello: g.hello, Conn: g.conn, Runs: runs, Say: g.announce,
 			Status: func(ctx context.Context) (*wire.AgentStatus, error) {
 				client := agentclient.New(kept{g.reach, g})
 				defer client.Close()
@@ -70,7 +70,7 @@ func (k kept) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return k.agent.ownToken(ctx, renew)
 }
 
-func (g *agent) sendOutput(u wire.MuxUpdate, words string) {
+func (g *agent) announce(u wire.MuxUpdate, words string) {
 	u.Machine, u.At = g.machine, wire.Time{Time: time.Now().UTC()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
