@@ -27,6 +27,12 @@ func complete(out any) bool {
 		return a.Schema == wire.SchemaMachines
 	case *wire.OrderRecord: // the ID must be safe, because people copy it from hints into their shell
 		return wire.IsOrderID(a.ID) && wire.IsMachineID(a.Machine) && a.State != ""
+	case *wire.Words:
+		return a.Schema == wire.SchemaWords
+	case *wire.Resolved:
+		return a.Schema == wire.SchemaResolved
+	case *wire.Overview:
+		return a.Schema == wire.SchemaOverview
 	case *wire.Orders:
 		return a.Schema == wire.SchemaOrders
 	case *wire.DeleteAnswer:

@@ -68,7 +68,7 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 	}
 	defer c.Close()
 	for range 2 {
-		if _, err := c.EachMachine(t.Context(), wire.MachineFilter{}, func(wire.Machine, int) error { read <- struct{}{}; return nil }); err != nil {
+		if err := rows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { read <- struct{}{}; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}

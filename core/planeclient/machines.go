@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/url"
-	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -15,64 +13,6 @@ import (
 // Admit admits a machine.
 func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	return ask[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
-}
-
-// Machines lists the machines that the filter selects, sorted by name and then by ID.
-func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machines, error) {
-	all := []wire.Machine{} // not nil, which would be null in JSON
-	memory := 0
-	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
-		memory += size
-		all = append(all, one)
-		return kept(memory, "select fewer machines, for example with --selector")
-	})
-	if err != nil {
-		return wire.Machines{}, err
-	}
-	SortMachines(all)
-	m.Machines = all
-	return m, nil
-}
-
-// SortMachines sorts machines by name and then by ID.
-func SortMachines(m []wire.Machine) {
-	slices.SortFunc(m, func(a, b wire.Machine) int {
-		if n := strings.Compare(a.Name, b.Name); n != 0 {
-			return n
-		}
-		return strings.Compare(a.ID, b.ID)
-	})
-}
-
-// EachMachine calls each() for every machine that the filter selects, in the order in which the
-// plane sends them. memory is approximately how much memory the machine needs, in bytes. head is
-// the response without its list of machines.
-func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each func(m wire.Machine, memory int) error) (head wire.Machines, err error) {
-	q := url.Values{}
-	for k, v := range map[string]string{
-		"match": f.Match, "selector": f.Selector, "presence": f.Presence,
-		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
-	} {
-		if v != "" {
-			q.Set(k, v)
-		}
-	}
-	path := wire.PathMachines
-	if len(q) > 0 {
-		path += "?" + q.Encode()
-	}
-	ctx, cancel := context.WithTimeout(ctx, listFor)
-	defer cancel()
-	err = rows(ctx, c, path, "machines", &head, func(m wire.Machine, size int) error {
-		if err := c.checkComplete(&m); err != nil {
-			return err
-		}
-		if f.Accepting != nil && m.Accepting != *f.Accepting {
-			return nil
-		}
-		return each(m, size+1<<10+128*(len(m.Labels)+len(m.Readiness.Blockers)))
-	})
-	return head, err
 }
 
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }

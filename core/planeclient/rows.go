@@ -1,13 +1,17 @@
 package planeclient
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -31,95 +35,81 @@ func rows[T any](ctx context.Context, c *Client, path, field string, head any, e
 	if err != nil {
 		return err
 	}
+	return readRows(ctx, c, resp, field, head, each)
+}
+
+// readRows is like rows, for a response. It closes the body.
+func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
-	r := &rowReader{r: resp.Body}
-	dec := json.NewDecoder(r)
-	fail := func(err error) error {
-		if errors.Is(err, errLongRow) {
-			return tooLarge("a row of the plane's list", maxRow)
-		}
-		if errors.Is(err, io.EOF) {
-			err = io.ErrUnexpectedEOF
-		}
-		return c.unreadable(ctx, resp, err)
-	}
-	if t, err := dec.Token(); err != nil {
-		return fail(err)
-	} else if t != json.Delim('{') {
-		return c.notAPlane(resp)
-	}
-	for others := 0; dec.More(); others++ {
-		name, err := dec.Token()
-		if err != nil {
-			return fail(err)
-		}
-		if !strings.EqualFold(name.(string), field) { // like encoding/json, ignore upper and lower case
-			var v json.RawMessage
-			if err := dec.Decode(&v); err != nil {
-				return fail(err)
-			}
-			one, err := json.Marshal(map[string]json.RawMessage{name.(string): v})
-			if err != nil || json.Unmarshal(one, head) != nil || others == maxOthers {
-				return c.notAPlane(resp)
-			}
-			continue
-		}
-		if err := c.checkComplete(head); err != nil {
+	in := &values{r: bufio.NewReader(resp.Body)}
+	var refused error // an error that is not about reading or decoding
+	var row T
+	element := func() error {
+		if err := decodeNext(in, &row); err != nil {
 			return err
 		}
-		t, err := dec.Token()
-		if err != nil {
-			return fail(err)
-		}
-		if t == nil { // the plane can send null for an empty list
-			continue
-		}
-		if t != json.Delim('[') {
-			return c.notAPlane(resp)
-		}
-		for dec.More() {
-			r.read = 0
-			before := dec.InputOffset()
-			var row T
-			if err := dec.Decode(&row); err != nil {
-				return fail(err)
-			}
-			if err := each(row, int(dec.InputOffset()-before)); err != nil {
-				return err
-			}
-		}
-		if _, err := dec.Token(); err != nil {
-			return fail(err)
-		}
-		r.read = 0
+		refused = each(row, len(in.value))
+		return refused
 	}
-	if _, err := dec.Token(); err != nil {
-		return fail(err)
+	fields := 0
+	err := in.list('{', '}', func() error {
+		name, err := fieldName(in)
+		if fields++; err != nil || fields > maxOthers+1 {
+			return cmp.Or(err, errSyntax)
+		}
+		if !strings.EqualFold(name, field) { // like encoding/json, ignore upper and lower case
+			return decodeField(in, head)
+		}
+		if refused = c.checkComplete(head); refused != nil {
+			return refused
+		}
+		if first, _ := in.peek(); first == 'n' { // the plane can send null for an empty list
+			return decodeNext(in, new(*bool))
+		}
+		return in.list('[', ']', element)
+	})
+	switch {
+	case refused != nil:
+		return refused
+	case errors.Is(err, errLongRow):
+		return tooLarge("a row of the plane's list", maxRow)
+	case errors.Is(err, io.EOF):
+		return c.unreadable(ctx, resp, io.ErrUnexpectedEOF)
+	case err != nil:
+		return c.unreadable(ctx, resp, err)
 	}
 	readEnd(resp.Body)
 	return c.checkComplete(head)
 }
 
+func decodeNext[T any](in *values, v *T) error {
+	text, err := in.next()
+	if err != nil {
+		return err
+	}
+	return quickjson.Decode(text, v)
+}
+
+// fieldName reads the name of a field and the colon.
+func fieldName(in *values) (name string, err error) {
+	if err := decodeNext(in, &name); err != nil {
+		return "", err
+	}
+	return name, in.expect(':')
+}
+
+// decodeField decodes the field whose name was just read into head.
+func decodeField(in *values, head any) error {
+	start := "{" + string(in.value) + ":"
+	text, err := in.next()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(start+string(text)+"}"), head)
+}
+
 // maxOthers limits how many fields a response can have in addition to its list.
 const maxOthers = 32
-
-var errLongRow = errors.New("the row is too long")
-
-// rowReader fails with errLongRow if one row is longer than maxRow bytes. It counts the bytes of
-// the current row, and rows() resets this count before each row.
-type rowReader struct {
-	r    io.Reader
-	read int
-}
-
-func (r *rowReader) Read(p []byte) (int, error) {
-	if r.read >= maxRow {
-		return 0, errLongRow
-	}
-	n, err := r.r.Read(p[:min(len(p), maxRow-r.read)])
-	r.read += n
-	return n, err
-}
 
 // kept returns an error if a list needs more than maxKept bytes of memory. hint tells the person
 // how to get a shorter list.

@@ -75,7 +75,7 @@ func TestLongRowsAreRefused(t *testing.T) {
 		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRow))
 	})
 	n := 0
-	_, err := c.EachMachine(t.Context(), wire.MachineFilter{}, func(wire.Machine, int) error { n++; return nil })
+	err := rows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge || n != 1 {
 		t.Errorf("%d rows, %v", n, err)
 	}
@@ -103,13 +103,15 @@ func FuzzRows(f *testing.F) {
 	for _, s := range []string{
 		head + `"machines":[{"id":"` + oneID + `"},{"id":"` + otherID + `"}]}`, head + `"machines":null}`, head + `"machines":{}}`, head + `"machines":[1]}`,
 		head + `"machines":[{}],"machines":[{}]}`, `{"machines":[{}],` + head[1:] + `"x":1}`, `[]`, `{}`, head, head + `"machines":[{}`, "",
+		head + `"machines" : [ {"name":"\\\"]},"} , {} ] }`, head + `"machines":[{},]}`, head + `"machines":[{]]}`, head + `null:1}`, head + `"machines":nul}`,
 	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
 		var got []wire.Machine
-		m, err := c.EachMachine(t.Context(), wire.MachineFilter{}, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
+		var m wire.Machines
+		err := rows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
 		if err != nil {
 			return
 		}

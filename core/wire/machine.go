@@ -132,8 +132,14 @@ type Machines struct {
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
 	// More is how many machines match MachineFilter.Match but are missing in Machines, because the
 	// plane sends at most 100 of the matching machines.
-	More     int       `json:"more,omitempty"`
+	More int `json:"more,omitempty"`
+	// Similar has the result of SimilarNames if no machine matches MachineFilter.Match.
+	Similar []string `json:"similar,omitempty"`
+	// Paged means that Machines is one page of the list, sorted by name and ID.
+	Paged    bool      `json:"paged,omitempty"`
 	Machines []Machine `json:"machines"`
+	// Next is the query parameter after for the next page. The last page has none.
+	Next string `json:"next,omitempty"`
 }
 
 // GateRefused counts the requests that the plane refused because of their gate
@@ -146,6 +152,9 @@ type GateRefused struct {
 // MachineFilter selects machines in GET /v1/machines. A machine must match every field that is not
 // empty. The query parameters have the names of the fields in lower case, and agent_version for
 // AgentVersion.
+//
+// The answer has all selected machines, ordered by ID. With the parameter limit (1 to MaxPage), the
+// answer is one page, sorted by name and ID. The parameter after continues the list (Machines.Next).
 type MachineFilter struct {
 	Match        string // an exact ID or name; if no machine has it, the start of an ID or name
 	Selector     string // conditions on labels, in the format of ParseSelector
@@ -153,9 +162,10 @@ type MachineFilter struct {
 	Lifecycle    string // a value of MachineLifecycle.State
 	Blocker      string // the code of a blocker; selects the machines that have this blocker
 	AgentVersion string // a version of agentd; selects the machines that run it
-	// Accepting selects by Machine.Accepting. It is not a query parameter. The client applies it,
-	// because an older plane refuses an unknown parameter.
-	Accepting *bool
+	// An older plane refuses the following parameters, and limit. The client then selects by itself.
+	Owner     string // a person's name
+	Readiness string // a value of MachineReadiness.State
+	Accepting *bool  // the value of Machine.Accepting
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.

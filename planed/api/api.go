@@ -226,7 +226,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		return err
 	}
 	// A logout must always work. It needs no limit, because a session can log out only once.
-	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout {
+	// Resolving names changes nothing.
+	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
 			from = admissionAccounts(c.with, c.who)

@@ -160,6 +160,10 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/machines/{id}/transfer":              {"owner"},
 		"POST /v1/machines/{id}/requests":              {"owner", "token:rotate", "token:all"}, // the body asks to rotate
 		"GET /v1/machines/{id}/log":                    {"owner", "token:logs", "token:all"},
+		"GET /v1/names":                                read,
+		"GET /v1/labels":                               read,
+		"POST /v1/resolve":                             read,
+		"GET /v1/overview":                             read,
 		"POST /v1/uploads/logs":                        {"machine"},
 		"POST /v1/orders":                              order,
 		"GET /v1/orders":                               readOrder,
@@ -234,7 +238,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 // later.
 func TestTokensCannotCreateAnything(t *testing.T) { // R8
 	for _, rt := range Routes {
-		if rt.Method == http.MethodGet || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
+		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
 			continue
 		}
 		// The routes that are excepted here create nothing that gives access. A machine runs an

@@ -1,62 +1,84 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
+	"slices"
+	"strconv"
+	"strings"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
 )
 
-// filter is a parsed wire.MachineFilter. Its method match() ignores the field Match, because
-// resolve() applies it.
+// filter is the parsed query of GET /v1/machines.
 type filter struct {
-	wire.MachineFilter
-	sel wire.Selector
+	store.Selection
+	match string
+	limit int // 0: the whole list
+	after wire.MachinePlace
 }
 
-func parseFilter(q url.Values) (filter, error) {
-	var f filter
-	fields := map[string]*string{
-		"match": &f.Match, "selector": &f.Selector, "presence": &f.Presence,
-		"lifecycle": &f.Lifecycle, "blocker": &f.Blocker, "agent_version": &f.AgentVersion,
-	}
+// parseQuery copies each parameter to its field. An unknown parameter is an error, because ignoring
+// it would select too many machines.
+func parseQuery(q url.Values, fields map[string]*string) error {
 	for k, v := range q {
 		at := fields[k]
 		if at == nil {
-			return f, fmt.Errorf("unknown filter %q", k)
+			return fmt.Errorf("unknown filter %q", k)
 		}
 		if len(v) != 1 || len(v[0]) > 4096 {
-			return f, fmt.Errorf("%s must be given once, with at most 4096 bytes", k)
+			return fmt.Errorf("%s must be given once, with at most 4096 bytes", k)
 		}
 		*at = v[0]
 	}
-	if f.Presence != "" && f.Presence != wire.Present && f.Presence != wire.Absent && f.Presence != wire.Never {
-		return f, fmt.Errorf("presence must be present, absent or never, not %q", f.Presence)
-	}
-	switch f.Lifecycle {
-	case "", wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever:
-	default:
-		return f, fmt.Errorf("lifecycle must be running, stopped, unknown or never, not %q", f.Lifecycle)
-	}
-	var err error
-	f.sel, err = wire.ParseSelector(f.Selector)
-	return f, err
+	return nil
 }
 
-func (f *filter) match(m *wire.Machine) bool {
-	if f.Presence != "" && m.Presence != f.Presence ||
-		f.Lifecycle != "" && m.Lifecycle.State != f.Lifecycle ||
-		f.AgentVersion != "" && m.Agent.Version != f.AgentVersion ||
-		!f.sel.Match(m.Labels) {
-		return false
+// parseFilter adds the conditions of a query to sel.
+func parseFilter(q url.Values, sel store.Selection) (filter, error) {
+	f := filter{Selection: sel}
+	var selector, accepting, limit, after string
+	err := parseQuery(q, map[string]*string{
+		"match": &f.match, "selector": &selector, "presence": &f.Presence, "lifecycle": &f.Lifecycle, "readiness": &f.Readiness,
+		"blocker": &f.Blocker, "agent_version": &f.AgentVersion, "owner": &f.Owner, "accepting": &accepting, "limit": &limit, "after": &after,
+	})
+	if err != nil {
+		return f, err
 	}
-	if f.Blocker == "" {
-		return true
+	if accepting != "" {
+		f.Accepting = new(accepting == "true")
 	}
-	for _, b := range m.Readiness.Blockers {
-		if b.Code == f.Blocker {
-			return true
-		}
+	f.Labels, err = wire.ParseSelector(selector)
+	return f, errors.Join(err, f.parsePage(limit, after),
+		oneOf("presence", f.Presence, wire.Present, wire.Absent, wire.Never),
+		oneOf("lifecycle", f.Lifecycle, wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever),
+		oneOf("readiness", f.Readiness, wire.Ready, wire.Blocked, wire.ReadinessUnknown),
+		oneOf("accepting", accepting, "true", "false"))
+}
+
+func (f *filter) parsePage(limit, after string) (err error) {
+	if limit == "" && after == "" {
+		return nil
 	}
-	return false
+	if f.match != "" {
+		return errors.New("match does not work with limit or after")
+	}
+	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPage {
+		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPage)
+	}
+	var ok bool
+	if f.after, ok = wire.ParseMachinePlace(after); !ok && after != "" {
+		return errors.New("after must be the field next of the previous page")
+	}
+	return nil
+}
+
+func oneOf(name, value string, allowed ...string) error {
+	if value == "" || slices.Contains(allowed, value) {
+		return nil
+	}
+	last := len(allowed) - 1
+	return fmt.Errorf("%s must be %s or %s, not %q", name, strings.Join(allowed[:last], ", "), allowed[last], value)
 }

@@ -1,12 +1,8 @@
 package api
 
 import (
-	"bufio"
-	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -19,123 +15,6 @@ import (
 
 func (a *API) view(r *machine.Row) wire.Machine {
 	return r.View(a.Policy, a.Store.Epoch(), a.Now())
-}
-
-// machines is GET /v1/machines. Machines are ordered by ID.
-func (a *API) machines(c *call) error {
-	f, err := parseFilter(c.r.URL.Query())
-	if err != nil {
-		return bad("%s", err)
-	}
-	if f.Match != "" {
-		found, err := a.resolve(c, f)
-		if err != nil {
-			return err
-		}
-		return c.answer(wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: a.Now()}, GateRefused: a.gateRefused(),
-			More: found.more, Machines: found.machines})
-	}
-	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: a.Now()}, GateRefused: a.gateRefused(), Machines: []wire.Machine{}}
-	return a.stream(c, head, func(add func(any) error) error {
-		return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
-			m := a.view(r)
-			if !f.match(&m) {
-				return nil
-			}
-			return add(m)
-		})
-	})
-}
-
-// stream sends a document whose last field is an array, so that the array is never in memory as a
-// whole. head is the document with an empty array. each calls add for every element.
-func (a *API) stream(c *call, head any, each func(add func(any) error) error) error {
-	start, err := json.Marshal(head)
-	if err != nil {
-		return err
-	}
-	h := c.w.Header()
-	h["Content-Type"] = jsonType
-	h["Cache-Control"] = noStore
-	out := bufio.NewWriterSize(c.w, 32<<10)
-	out.Write(start[:len(start)-len("]}")])
-	sep := ""
-	err = each(func(v any) error {
-		b, err := json.Marshal(v)
-		if err != nil {
-			return err
-		}
-		io.WriteString(out, sep)
-		sep = ","
-		_, err = out.Write(b)
-		return err
-	})
-	if err != nil {
-		// The HTTP status has possibly been sent already. The plane can then report the error only
-		// by ending the answer early.
-		a.Log.Warn("cannot send a complete list", "error", redact.Addresses(err.Error()))
-		panic(http.ErrAbortHandler) // so that the client notices that the list is incomplete
-	}
-	io.WriteString(out, "]}\n")
-	out.Flush()
-	return nil
-}
-
-// maxCandidates is the maximum number of machines in the answer to an ambiguous name or prefix.
-const maxCandidates = 100
-
-// candidates are the machines that match a name or prefix.
-type candidates struct {
-	machines []wire.Machine
-	more     int // how many further machines match
-}
-
-func (c *candidates) add(m wire.Machine) {
-	if len(c.machines) == maxCandidates {
-		c.more++
-		return
-	}
-	c.machines = append(c.machines, m)
-}
-
-// resolve finds the machines that match a MACHINE argument of fleet. If the
-// argument is a complete ID, only that machine matches. Otherwise, all machines
-// with exactly this name match. If there are none, all machines match whose name or
-// ID starts with the argument.
-func (a *API) resolve(c *call, f filter) (candidates, error) {
-	exact, prefix := candidates{machines: []wire.Machine{}}, candidates{machines: []wire.Machine{}}
-	if wire.IsMachineID(f.Match) {
-		r, err := a.Store.Machine(c.ctx(), f.Match)
-		switch {
-		case errors.Is(err, store.ErrNotFound):
-			return exact, nil
-		case err != nil:
-			return exact, err
-		}
-		if m := a.view(r); f.match(&m) {
-			exact.add(m)
-		}
-		return exact, nil
-	}
-	err := a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
-		isName := r.Name == f.Match
-		if !isName && !strings.HasPrefix(r.Name, f.Match) && !strings.HasPrefix(r.ID, f.Match) {
-			return nil
-		}
-		m := a.view(r)
-		switch {
-		case !f.match(&m):
-		case isName:
-			exact.add(m)
-		default:
-			prefix.add(m)
-		}
-		return nil
-	})
-	if len(exact.machines) > 0 {
-		return exact, err
-	}
-	return prefix, err
 }
 
 // id returns the machine ID in the path of the request.

@@ -81,14 +81,9 @@ func (a *API) person(c *call) error {
 	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no person " + name}}
 }
 
-func (a *API) ownedBy(c *call, person string) (n int, err error) {
-	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
-		if r.Owner == person {
-			n++
-		}
-		return nil
-	})
-	return n, err
+func (a *API) ownedBy(c *call, person string) (int, error) {
+	census, err := a.Store.Census(c.ctx(), store.Selection{Owner: person}, "")
+	return census.All, err
 }
 
 func (a *API) lockPerson(c *call) error {

@@ -85,6 +85,10 @@ var Routes = []Route{
 	{"POST", wire.PathMachines + "/{id}/labels", Person, nil, adminBody, body((*API).label)},
 	{"POST", wire.PathMachines + "/{id}/requests", Scoped, []string{wire.ScopeRotate, wire.ScopeLogs}, smallBody, body((*API).ask)},
 	{"GET", wire.PathMachines + "/{id}/log", Scoped, []string{wire.ScopeLogs}, 0, (*API).uploadedLog},
+	{"GET", wire.PathNames, Scoped, readScope, 0, (*API).names},
+	{"GET", wire.PathLabels, Scoped, readScope, 0, (*API).labels},
+	{"POST", wire.PathResolve, Scoped, readScope, resolveBody, body((*API).resolve)},
+	{"GET", wire.PathOverview, Scoped, readScope, 0, (*API).overview},
 
 	{"GET", wire.PathRotations + "/{kind}", Scoped, readScope, 0, (*API).rotation},
 	{"POST", wire.PathRotations + "/{kind}", Scoped, []string{wire.ScopeRotate}, adminBody, (*API).steer},

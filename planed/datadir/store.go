@@ -29,8 +29,9 @@ func createStore(dir string) (store.Store, error) {
 // OpenStore opens the store of the plane in dir. offline is for maintenance while
 // the plane is stopped: the store then keeps the recorded time at which the plane
 // last worked.
+// It also loads no machines (bolt.Options.Unloaded).
 func OpenStore(dir string, offline bool) (store.Store, error) {
-	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline})
+	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("restore it from a backup; to see what can be saved first: planed check --data %s", command.Quote(dir))
@@ -45,7 +46,7 @@ func Salvage(dir string, w io.Writer) (store.Remains, error) {
 
 // OpenBackup opens a copy of a backup file, to turn it into a store.
 func OpenBackup(path string, now func() time.Time) (store.Backup, error) {
-	return openStore(path, bolt.Options{Offline: true, Backup: true, Now: now})
+	return openStore(path, bolt.Options{Offline: true, Unloaded: true, Backup: true, Now: now})
 }
 
 // MarkBackup marks a copy that store.Maintenance.Backup wrote, so that no plane

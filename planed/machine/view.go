@@ -45,45 +45,24 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	}
 	var absentSince time.Time
 	m.Presence, absentSince = p.Presence(r.LastCheck, now, e)
-	m.Lifecycle = r.lifecycle(absentSince)
-	m.Readiness = r.readiness()
-	m.CloneSuspected = r.CloneSuspected
-	m.Accepting = !r.CloneSuspected && m.Presence == wire.Present && m.Lifecycle.State == wire.LifecycleRunning && m.Readiness.State == wire.Ready
+	state := r.Traits().State(m.Presence)
+	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
+	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: append([]wire.Blocker{}, r.Told.Blockers...), At: wire.TimeOf(r.Told.ProbedAt)}
+	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
 	return m
 }
 
-func (r *Row) lifecycle(absentSince time.Time) wire.MachineLifecycle {
-	l := wire.MachineLifecycle{State: wire.LifecycleNever}
-	if r.Told.Said == "" {
+func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecycle {
+	l := wire.MachineLifecycle{State: state}
+	if state == wire.LifecycleNever {
 		return l
 	}
-	said := r.Told.Said
-	l.Said, l.Since = &said, wire.TimeOf(r.Told.Since)
+	l.Said, l.Since = new(r.Told.Said), wire.TimeOf(r.Told.Since)
 	switch {
-	case said == wire.SaidStopping:
-		l.State = wire.LifecycleStopped
-		if reason := r.Told.Reason; reason != "" {
-			l.Reason = &reason
-		}
-	case !absentSince.IsZero():
-		// If a machine was running and is now silent, its lifecycle state is unknown,
-		// because the plane cannot know the cause (R12).
-		l.State, l.Since = wire.LifecycleUnknown, wire.TimeOf(absentSince)
-	default:
-		l.State = wire.LifecycleRunning
+	case state == wire.LifecycleStopped && r.Told.Reason != "":
+		l.Reason = new(r.Told.Reason)
+	case state == wire.LifecycleUnknown:
+		l.Since = wire.TimeOf(absentSince)
 	}
 	return l
-}
-
-func (r *Row) readiness() wire.MachineReadiness {
-	v := wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: append([]wire.Blocker{}, r.Told.Blockers...), At: wire.TimeOf(r.Told.ProbedAt)}
-	for _, b := range r.Told.Blockers {
-		if b.Severity == wire.SeverityBlock {
-			v.State = wire.Blocked
-		}
-	}
-	if v.State != wire.Blocked && !r.Told.ProbedAt.IsZero() && !r.Told.Stale {
-		v.State = wire.Ready
-	}
-	return v
 }

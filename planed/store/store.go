@@ -367,6 +367,7 @@ type Maintenance interface {
 // Store is a complete store.
 type Store interface {
 	Machines
+	Lists
 	Orders
 	Logs
 	Principals

@@ -1,13 +1,14 @@
 package bolt
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 
 	"go.etcd.io/bbolt"
 
+	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
@@ -15,7 +16,7 @@ import (
 
 func decodeEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
-	if err := json.Unmarshal(b, &e); err != nil {
+	if err := quickjson.Decode(b, &e); err != nil {
 		return e, fmt.Errorf("cannot read an audit entry: %s", err)
 	}
 	return e, nil
@@ -23,7 +24,7 @@ func decodeEntry(b []byte) (wire.AuditEntry, error) {
 
 // auditScan is how many entries Audit reads in one transaction. An open read
 // transaction prevents the file from reusing pages.
-const auditScan = 4096
+const auditScan = auditSpan
 
 // Audit returns the entries that the filter selects, oldest first.
 func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error) {
@@ -37,7 +38,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 		if err := ctx.Err(); err != nil {
 			return a, err
 		}
-		if from, err = s.scanAudit(&a, f, from); err != nil {
+		if from, err = s.scanAudit(&a, f, s.times.skip(from, f.Since)); err != nil {
 			return a, err
 		}
 	}
@@ -62,6 +63,9 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				return nil
 			}
 			read++
+			if !bytes.Contains(v, []byte(f.Machine)) { // much quicker than decoding
+				continue
+			}
 			e, err := decodeEntry(v)
 			if err != nil {
 				return err

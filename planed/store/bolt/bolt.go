@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/index"
 )
 
 // format is the version of the file that this package writes. It must be raised for every new field
@@ -69,6 +70,9 @@ type Options struct {
 	Now           func() time.Time // nil means time.Now; several goroutines call it
 	// Backup allows opening a backup file, in order to restore it.
 	Backup bool
+	// Unloaded keeps the machines out of memory. It is for checking, copying and restoring a store
+	// of any size. The methods that answer machines, and those of store.Lists, then know no machine.
+	Unloaded bool
 }
 
 // Store is a store.Store in one bbolt file.
@@ -82,6 +86,8 @@ type Store struct {
 		seen time.Time // when the epoch was last updated
 	}
 	shards  [shards]shard
+	listed  index.Index
+	times   *auditTimes
 	people  people
 	waiting waiting
 	orders  orders
@@ -132,6 +138,7 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
+	times := new(auditTimes)
 	st, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && opts.Create:
@@ -140,7 +147,7 @@ func Open(path string, opts Options) (*Store, error) {
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("cannot open the store: %s is not a regular file", path)
 	case st.Size() > 0 || !opts.Create:
-		if err := new(survey).closedFile(path); err != nil {
+		if err := (&survey{record: times.noteRecord}).closedFile(path); err != nil {
 			return nil, err
 		}
 	}
@@ -148,7 +155,7 @@ func Open(path string, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{path: path, opts: opts, db: db, head: audit.Genesis,
+	s := &Store{path: path, opts: opts, db: db, times: times, head: audit.Genesis,
 		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
 		auditChanged: make(chan struct{})}
 	for i := range s.shards {
@@ -240,49 +247,8 @@ func (s *Store) load() error {
 			s.entries.Store(entries)
 			s.logged.Store(size)
 		}
-		used := map[uint32]bool{}
-		proven := map[uint32]time.Time{} // for each row whose credential has worked: when it was issued
-		err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
-			r, index, err := decode(string(k), v)
-			if err != nil {
-				return err
-			}
-			used[index] = true
-			if r.Credential.Proven {
-				proven[index] = r.IssuedAt
-			}
-			s.next = max(s.next, index+1)
-			s.warm(r, index)
-			s.count(r, 1)
-			return nil
-		})
-		if err != nil {
+		if err := s.loadMachines(t); err != nil {
 			return err
-		}
-		pages := make([]*page, (s.next+perPage-1)/perPage)
-		for i := range s.next {
-			if !used[i] {
-				s.free = append(s.free, i)
-			}
-		}
-		for n := range pages {
-			pages[n] = &page{}
-			pages[n].decode(t.Bucket(bucketSeen).Get(pageKey(n)))
-		}
-		s.pages.Store(&pages)
-		// The times of checks are flushed every few seconds, so a crash can lose
-		// the first check of a machine. If a machine has used its credential but has no time of a
-		// check, use the later of two times: when the credential was issued, and when the previous
-		// run last recorded that it worked.
-		for i, issued := range proven {
-			if issued.Before(s.epochs.now.Alive) {
-				issued = s.epochs.now.Alive
-			}
-			pages[i/perPage].at[i%perPage].CompareAndSwap(0, issued.UnixMicro())
-		}
-		// Clear the free slots. They can still contain the times of the rows that used them before.
-		for _, i := range s.free {
-			pages[i/perPage].at[i%perPage].Store(0)
 		}
 		if err := s.waiting.load(t); err != nil {
 			return err
@@ -298,6 +264,42 @@ func (s *Store) load() error {
 		}
 		return s.people.load(t)
 	})
+}
+
+// loadMachines reads the rows and the times of their last checks.
+func (s *Store) loadMachines(t *bbolt.Tx) error {
+	var pages []*page
+	used := slotSet{}
+	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
+		r, slot, err := decode(string(k), v)
+		if err != nil {
+			return err
+		}
+		for n := len(pages); n <= int(slot/perPage); n++ {
+			pages = append(pages, &page{})
+			pages[n].decode(t.Bucket(bucketSeen).Get(pageKey(n)))
+		}
+		// The times of checks are flushed every few seconds, so a crash can lose the first check of
+		// a machine. If a machine has used its credential but has no time of a check, use the later
+		// of two times: when the credential was issued, and when the previous run last recorded
+		// that it worked.
+		if r.Credential.Proven {
+			pages[slot/perPage].at[slot%perPage].CompareAndSwap(0, max(r.IssuedAt.UnixMicro(), s.epochs.now.Alive.UnixMicro()))
+		}
+		used.add(slot)
+		s.next = max(s.next, slot+1)
+		s.warm(r, slot)
+		s.count(r, 1)
+		return nil
+	})
+	for slot := range s.next {
+		if !used.has(slot) {
+			s.free = append(s.free, slot)
+			pages[slot/perPage].at[slot%perPage].Store(0) // the slot can still have the time of its previous row
+		}
+	}
+	s.pages.Store(&pages)
+	return err
 }
 
 func (s *Store) count(r *machine.Row, n int64) {

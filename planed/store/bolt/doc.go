@@ -15,6 +15,9 @@
 // the file. Every few seconds, the store writes the changed pages together. 100,000
 // machines fill about 230 pages, no matter in which order they check.
 //
+// Lists use an index in memory (package index), and searches of the audit log use auditTimes. Open
+// builds both from the file. The file contains neither, so an older planed can still write it.
+//
 // The requests of machines that wait for approval are in memory, too. Strangers can send any number
 // of such requests, so the store does not write each one at once. It writes them together with the
 // times of checks.

@@ -42,7 +42,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 // maxProblems is how many problems Verify describes. It only counts the others.
 const maxProblems = 100
 
-// Verify reads the whole file. The check of bbolt must not run while the file
+// Verify reads the whole file. The survey of pages must not run while the file
 // changes, so the writer runs it. Changes wait meanwhile, for seconds with a
 // hundred thousand machines. Plain checks do not wait.
 func (s *Store) Verify(ctx context.Context) ([]string, error) {
@@ -58,13 +58,15 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	var unreadable error
 	err := s.submit(ctx, func(t *tx) error {
 		problems, more = nil, 0
-		if unreadable = new(survey).fileOf(s.db); unreadable != nil {
+		// The check of bbolt finds the same faults, but needs far more memory for each page.
+		var pages survey
+		if unreadable = pages.fileOf(s.db); unreadable != nil {
 			return nil
 		}
-		// Read the channel to its end. Otherwise, the goroutine that checks the
-		// file would block.
-		for err := range t.Check() {
-			say("file: %s", err)
+		for id := 2; id < len(pages.taken); id++ { // the first two pages are the meta pages
+			if !pages.taken[id] {
+				say("file: page %d is neither used nor free", id)
+			}
 		}
 		return nil
 	})
@@ -111,7 +113,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 }
 
 func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) error {
-	indexes := map[uint32]string{}
+	indexes := slotSet{}
 	installed := 0
 	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
 		if err := ctx.Err(); err != nil {
@@ -123,10 +125,10 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 			say("machine: %s", err)
 			return nil
 		}
-		if other, ok := indexes[index]; ok {
-			say("machine %s has the index %d, which machine %s has too", id, index, other)
+		if indexes.has(index) {
+			say("machine %s has the index %d, which another machine has too", id, index)
 		}
-		indexes[index] = id
+		indexes.add(index)
 		if r.Credential.Current.IsZero() {
 			say("machine %s has no credential", id)
 		}

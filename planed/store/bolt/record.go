@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
@@ -90,7 +91,7 @@ func encode(r *machine.Row, index uint32) []byte {
 
 func decode(id string, b []byte) (*machine.Row, uint32, error) {
 	var rec record
-	if err := json.Unmarshal(b, &rec); err != nil {
+	if err := quickjson.Decode(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
 	r := &machine.Row{

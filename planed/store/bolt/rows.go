@@ -110,9 +110,10 @@ func (s *Store) hot(id string) (*shard, *hot) {
 // warm updates memory after a row was committed.
 func (s *Store) warm(r *machine.Row, index uint32) {
 	k, ok := keyOf(r.ID)
-	if !ok {
+	if !ok || s.opts.Unloaded {
 		return
 	}
+	s.listed.Put(r, index)
 	sh := s.shard(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -319,3 +320,9 @@ func (s *Store) lastHeard(index uint32) time.Time {
 }
 
 func pageKey(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
+
+// slotSet is a set of positions in Store.pages, with one bit for each.
+type slotSet map[uint32]uint64
+
+func (s slotSet) add(slot uint32)      { s[slot/64] |= 1 << (slot % 64) }
+func (s slotSet) has(slot uint32) bool { return s[slot/64]&(1<<(slot%64)) != 0 }

@@ -42,6 +42,7 @@ type tx struct {
 	undo  []func() // functions that restore the copy in memory if the commit fails
 	dirty bool     // an operation has written
 	head  wire.AuditHead
+	times *auditTimes
 	next  uint32   // first unused index
 	free  []uint32 // indexes of dropped tombstones
 
@@ -85,6 +86,7 @@ func (t *tx) append(events ...audit.Event) error {
 		v := mustJSON(entry)
 		t.put(bucketAudit, seqKey(entry.Seq), v)
 		t.head = audit.Head(entry)
+		t.times.note(entry.Seq, entry.At.Time)
 		t.entries++
 		t.logged += int64(len(v))
 	}
@@ -204,7 +206,7 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 		s.setWriteError(err)
 		return false, storageError(err)
 	}
-	t := &tx{Tx: raw, head: s.head, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
+	t := &tx{Tx: raw, head: s.head, times: s.times, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue

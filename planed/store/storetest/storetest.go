@@ -72,6 +72,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ApprovalIsCollectedOnce", enrollments},
 		{"WrongCodesOfPersonAreLimited", guesses},
 		{"FloodRemovesNoOtherWaitingMachine", floods},
+		{"SelectionFollowsChanges", selectionFollowsChanges},
+		{"AuditSinceFindsEntriesAfterClockWasSetBack", auditSinceWithClockSetBack},
 		{"AuditEntriesFormChain", auditChain},
 		{"OldAuditEntriesCanBeRemoved", auditPrune},
 		{"ParallelChecksAreAllStored", manyAtOnce},

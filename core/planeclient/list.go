@@ -1,0 +1,191 @@
+package planeclient
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+)
+
+// Machines returns the machines that the filter selects, sorted by name and then by ID.
+func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machines, error) {
+	all := []wire.Machine{} // not nil, which would be null in JSON
+	memory := 0
+	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
+		memory += size
+		all = append(all, one)
+		return kept(memory, selectFewer)
+	})
+	if err != nil {
+		return wire.Machines{}, err
+	}
+	SortMachines(all)
+	m.Machines = all
+	return m, nil
+}
+
+// Places returns only the names and IDs of the machines that the filter selects.
+func (c *Client) Places(ctx context.Context, f wire.MachineFilter) (all []wire.MachinePlace, err error) {
+	memory := 0
+	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
+		memory += 128 + len(m.Name)
+		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // see quickjson.Decode
+		return kept(memory, selectFewer)
+	})
+	return all, err
+}
+
+const selectFewer = "select fewer machines, for example with --selector"
+
+// SortMachines sorts machines by name and then by ID.
+func SortMachines(m []wire.Machine) {
+	slices.SortFunc(m, func(a, b wire.Machine) int {
+		return wire.MachinePlace{Name: a.Name, ID: a.ID}.Compare(wire.MachinePlace{Name: b.Name, ID: b.ID})
+	})
+}
+
+// EachMachine calls each() for every machine of EachPage. memory is approximately how much memory
+// the machine needs, in bytes. head is the last response without its list of machines.
+func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each func(m wire.Machine, memory int) error) (head wire.Machines, err error) {
+	err = c.eachPage(ctx, f, func(p *machinePage) error {
+		for _, m := range p.Machines.Machines {
+			if err := each(m, p.memory/len(p.Machines.Machines)); err != nil {
+				return err
+			}
+		}
+		head = p.Machines
+		head.Machines = nil
+		return nil
+	})
+	return head, err
+}
+
+// EachPage calls each() at least once, with consecutive parts of the selected machines, sorted by
+// name and ID. A machine that is renamed meanwhile can be in two parts or in none.
+//
+// An older plane sends no pages and does not sort by name. EachPage then sorts about 100,000
+// machines at a time.
+func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(wire.Machines) error) error {
+	return c.eachPage(ctx, f, func(p *machinePage) error {
+		doc := p.Machines
+		doc.Paged, doc.Next = false, ""
+		return each(doc)
+	})
+}
+
+// sortMemory limits the memory for sorting the list of an older plane, in bytes.
+const sortMemory = 256 << 20
+
+// machinePage is the outcome of one request.
+type machinePage struct {
+	wire.Machines
+	memory int // in bytes
+	took   time.Duration
+	err    error
+}
+
+// eachPage fetches the next page while each() handles the current one. No request waits for each(),
+// so a person can read the output as slowly as they like.
+func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
+	var ahead sync.WaitGroup
+	defer ahead.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	basic, full := machineQueries(f)
+	page := c.fetchPage(ctx, f, full, listFor, each)
+	if e := fault.Of(page.err); e != nil && e.Exit == fault.Usage && page.Schema == "" && len(full) > len(basic) {
+		page = c.fetchPage(ctx, f, basic, listFor, each) // an older plane refuses unknown parameters
+	}
+	var after wire.MachinePlace
+	for left := listFor; page.err == nil; ahead.Wait() {
+		current := page
+		if current.Next == "" {
+			return each(current)
+		}
+		next, ok := wire.ParseMachinePlace(current.Next)
+		if !ok || next.Compare(after) <= 0 {
+			return fault.New(fault.Unreachable, "not_a_plane", "the pages of the list of the plane %s are not in ascending order", c.url)
+		}
+		after, left = next, left-current.took
+		full.Set("after", current.Next)
+		ahead.Go(func() { page = c.fetchPage(ctx, f, full, left, nil) })
+		if err := each(current); err != nil {
+			return err
+		}
+	}
+	return page.err
+}
+
+// machineQueries returns the query that every plane accepts, and the query for the first page.
+func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
+	basic, full = url.Values{}, url.Values{}
+	for k, v := range map[string]string{
+		"match": f.Match, "selector": f.Selector, "presence": f.Presence,
+		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
+	} {
+		if v != "" {
+			basic.Set(k, v)
+			full.Set(k, v)
+		}
+	}
+	if f.Owner != "" {
+		full.Set("owner", f.Owner)
+	}
+	if f.Readiness != "" {
+		full.Set("readiness", f.Readiness)
+	}
+	if f.Accepting != nil {
+		full.Set("accepting", strconv.FormatBool(*f.Accepting))
+	}
+	if f.Match == "" {
+		full.Set("limit", strconv.Itoa(wire.MaxPage))
+	}
+	return basic, full
+}
+
+// fetchPage sends one request. If the response is a whole list that is too long for sortMemory,
+// overflow() gets all parts but the last. If overflow is nil, the response must be a page.
+func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	p, began := &machinePage{}, time.Now()
+	list := &p.Machines.Machines
+	if q.Has("after") {
+		*list = make([]wire.Machine, 0, wire.MaxPage)
+	}
+	p.err = rows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
+		if !complete(&m) {
+			return c.incomplete()
+		}
+		// An older plane does not know these conditions.
+		if f.Accepting != nil && m.Accepting != *f.Accepting || f.Owner != "" && m.Owner != f.Owner || f.Readiness != "" && m.Readiness.State != f.Readiness {
+			return nil
+		}
+		*list = append(*list, m)
+		p.memory += memoryOf(&m, size)
+		if p.memory > maxPage && (p.Paged || overflow == nil) {
+			return tooLarge("a page of the plane's list", maxPage)
+		}
+		if p.memory < sortMemory {
+			return nil
+		}
+		SortMachines(*list)
+		err := overflow(p)
+		*list, p.memory = nil, 0
+		return err
+	})
+	SortMachines(*list)
+	p.took = time.Since(began)
+	return p
+}
+
+// memoryOf estimates the memory of a machine whose JSON has this size, in bytes.
+func memoryOf(m *wire.Machine, size int) int {
+	return size + 1<<10 + 128*(len(m.Labels)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
+}

@@ -1,0 +1,147 @@
+package wire
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Paths for finding machines. An older plane answers them with CodeNotFound.
+const (
+	// PathNames and PathLabels complete a word (GET). Their query parameter is prefix.
+	PathNames  = "/v1/names"
+	PathLabels = "/v1/labels"
+	// PathResolve finds the machines for many names (POST). It changes nothing.
+	PathResolve = "/v1/resolve"
+	// PathOverview says what needs a person (GET).
+	PathOverview = "/v1/overview"
+)
+
+// Schemas of the answers at these paths.
+const (
+	SchemaWords    = "fleet.words/v1"
+	SchemaResolved = "fleet.resolved/v1"
+	SchemaOverview = "fleet.overview/v1"
+)
+
+// Limits of one request or answer.
+const (
+	MaxPage    = 1000   // machines in a page, or words in Words
+	MaxResolve = 10_000 // words in a ResolveRequest
+)
+
+// MachinePlace is the position of a machine in a list that is sorted by name and ID. The zero value
+// comes before all machines.
+type MachinePlace struct {
+	Name string `json:"name"`
+	ID   string `json:"id"`
+}
+
+// Compare returns a negative number if p comes before q, and 0 if they are equal.
+func (p MachinePlace) Compare(q MachinePlace) int {
+	return cmp.Or(strings.Compare(p.Name, q.Name), strings.Compare(p.ID, q.ID))
+}
+
+// String returns NAME/ID.
+func (p MachinePlace) String() string { return p.Name + "/" + p.ID }
+
+// ParseMachinePlace reads the result of MachinePlace.String.
+func ParseMachinePlace(s string) (p MachinePlace, ok bool) {
+	p.Name, p.ID, _ = strings.Cut(s, "/")
+	return p, IsMachineID(p.ID) && (p.Name == "" || checkWord(p.Name) == nil)
+}
+
+// CanStartMachineID reports whether the start of s agrees with MachineIDPrefix.
+func CanStartMachineID(s string) bool {
+	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
+}
+
+// Words answers PathNames and PathLabels with sorted words.
+type Words struct {
+	Schema string   `json:"schema"`
+	More   bool     `json:"more"` // further words start with the prefix
+	Words  []string `json:"words"`
+}
+
+// ResolveRequest is the body of POST /v1/resolve.
+type ResolveRequest struct {
+	Words []string `json:"words"` // IDs, names, or prefixes of names
+}
+
+// Resolved answers a ResolveRequest. It leaves out each word that does not name exactly one machine.
+type Resolved struct {
+	Schema string         `json:"schema"`
+	Found  []ResolvedWord `json:"found"`
+}
+
+// ResolvedWord is a word and the machine that it names.
+type ResolvedWord struct {
+	Word    string  `json:"word"`
+	Machine Machine `json:"machine"`
+}
+
+// MachineCounts counts machines by state. A machine counts in several fields.
+type MachineCounts struct {
+	All       int `json:"all"`
+	Present   int `json:"present"`
+	Absent    int `json:"absent"`
+	Never     int `json:"never"`
+	Silent    int `json:"silent"` // absent, although agentd did not say that it stops (LifecycleUnknown)
+	Stopped   int `json:"stopped"`
+	Blocked   int `json:"blocked"`
+	Clones    int `json:"clone_suspected"`
+	Accepting int `json:"accepting"`
+}
+
+// Overview answers GET /v1/overview.
+type Overview struct {
+	Schema   string        `json:"schema"`
+	Machines MachineCounts `json:"machines"`
+	// These lists have the first OverviewNames machines of each count.
+	Silent  []MachinePlace `json:"silent,omitempty"`
+	Blocked []MachinePlace `json:"blocked,omitempty"`
+	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
+	Never   []MachinePlace `json:"never,omitempty"`
+	// Orders counts the latest orders of the last 24 hours that the caller can see, at most MaxPage.
+	// FailedOrders counts those of them that ended without success and were not cancelled.
+	Orders       int `json:"orders"`
+	FailedOrders int `json:"failed_orders"`
+	// Stragglers counts the machines that a running rotation waits for, by the kind of material.
+	Stragglers  map[string]int `json:"stragglers,omitempty"`
+	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
+	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed
+}
+
+// OverviewNames is how many machines an Overview names for each state.
+const OverviewNames = 3
+
+// SimilarNames returns at most three existing names that word can be a typing error for, the most
+// likely first. They differ from word in case, or by one swapped, extra, missing or wrong character.
+// The number of calls of exists depends only on the length of word.
+func SimilarNames(word string, exists func(name string) bool) (names []string) {
+	const letters = "-._0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	if len(word) < 2 || CheckName(word) != nil {
+		return nil
+	}
+	try := func(name string) {
+		if len(names) < 3 && name != word && !slices.Contains(names, name) && exists(name) {
+			names = append(names, name)
+		}
+	}
+	try(strings.ToLower(word))
+	try(strings.ToUpper(word))
+	for i := range len(word) - 1 {
+		try(word[:i] + word[i+1:i+2] + word[i:i+1] + word[i+2:])
+	}
+	for i := range len(word) {
+		try(word[:i] + word[i+1:])
+	}
+	for replaced := range 2 {
+		for i := range len(word) + 1 - replaced {
+			for j := range len(letters) {
+				try(word[:i] + letters[j:j+1] + word[i+replaced:])
+			}
+		}
+	}
+	return names
+}

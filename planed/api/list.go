@@ -1,0 +1,93 @@
+package api
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// selection returns a selection of all machines at the present time.
+func (a *API) selection() store.Selection { return store.Selection{Policy: a.Policy, Now: a.Now()} }
+
+// machines is GET /v1/machines. wire.MachineFilter describes the query.
+func (a *API) machines(c *call) error {
+	f, err := parseFilter(c.r.URL.Query(), a.selection())
+	if err != nil {
+		return bad("%s", err)
+	}
+	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: f.Now}, GateRefused: a.gateRefused(), Machines: []wire.Machine{}}
+	switch {
+	case f.match != "":
+		err := a.match(c, f, &head)
+		return c.answerOr(head, err)
+	case f.limit > 0:
+		return a.page(c, f, head)
+	}
+	return a.listByID(c, f.Selection, head)
+}
+
+// pageBytes is the size at which a page ends early. A client holds a page in memory.
+const pageBytes = 4 << 20
+
+var errPageFull = errors.New("the page is full")
+
+// page sends one page of the list that is sorted by name.
+func (a *API) page(c *call, f filter, head wire.Machines) error {
+	places, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
+	if err != nil {
+		return err
+	}
+	head.Paged = true
+	epoch := a.Store.Epoch()
+	return a.streamList(c, head, func(l *list) error {
+		end := min(len(places), f.limit)
+		var m wire.Machine
+		err := a.Store.ReadMachines(c.ctx(), f.Selection, places[:end], func(r *machine.Row) error {
+			if l.size >= pageBytes {
+				end = slices.IndexFunc(places, func(p wire.MachinePlace) bool { return p.ID == r.ID })
+				return errPageFull
+			}
+			m = r.View(a.Policy, epoch, f.Now)
+			return l.add(&m)
+		})
+		if err != nil && !errors.Is(err, errPageFull) {
+			return err
+		}
+		if end < len(places) {
+			l.next = places[max(1, end)-1].String()
+		}
+		return nil
+	})
+}
+
+// maxSorted is how many IDs one request sorts in memory.
+const maxSorted = 10_000
+
+func byID(p, q wire.MachinePlace) int { return strings.Compare(p.ID, q.ID) }
+
+// listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort,
+// it reads all rows, which the store has in this order.
+func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
+	places, err := a.Store.FindMachines(c.ctx(), sel, wire.MachinePlace{}, maxSorted)
+	if err != nil {
+		return err
+	}
+	return a.stream(c, head, func(add func(any) error) error {
+		send := func(r *machine.Row) error {
+			current, epoch := sel, a.Store.Epoch()
+			if current.Now = a.Now(); !current.Selects(r, epoch) { // a long list takes minutes
+				return nil
+			}
+			return add(r.View(a.Policy, epoch, current.Now))
+		}
+		if len(places) == maxSorted {
+			return a.Store.EachMachine(c.ctx(), send)
+		}
+		slices.SortFunc(places, byID)
+		return a.Store.ReadMachines(c.ctx(), store.Selection{}, places, send)
+	})
+}

@@ -1,0 +1,128 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// listWorld has two machines without a name, and n machines from web-000 on.
+func listWorld(t testing.TB, n int, labels map[string]string) *world {
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	var group sync.WaitGroup
+	for i := range n {
+		group.Go(func() {
+			a := machine.Admission{By: machine.By{Actor: "person:owner", Person: "owner"}, Name: fmt.Sprintf("web-%03d", i), Labels: labels,
+				Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}
+			if _, err := w.store.Admit(t.Context(), a, w.clock.Now()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	group.Wait()
+	return w
+}
+
+func fetch[T any](w *world, method, path, body string) (doc T) {
+	w.t.Helper()
+	rec := w.do(method, path, w.creds["token:read"], body)
+	if err := json.Unmarshal(rec.Body.Bytes(), &doc); err != nil || rec.Code != http.StatusOK {
+		w.t.Fatalf("%s: %d %.200s", path, rec.Code, rec.Body)
+	}
+	return doc
+}
+
+func TestPagesContainEachMachineOnce(t *testing.T) {
+	large := map[string]string{}
+	for i := range machine.MaxLabels {
+		large[fmt.Sprintf("%063d", i)] = strings.Repeat("x", 63)
+	}
+	w := listWorld(t, 500, large)
+	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // the last limit is above pageBytes
+		var places []wire.MachinePlace
+		pages := 0
+		for after := ""; pages == 0 || after != ""; pages++ {
+			doc := fetch[wire.Machines](w, "GET", fmt.Sprintf("/v1/machines?limit=%d&after=%s", limit, after), "")
+			for _, m := range doc.Machines {
+				places = append(places, wire.MachinePlace{Name: m.Name, ID: m.ID})
+			}
+			after = doc.Next
+		}
+		if pages != wantPages || len(places) != 502 || !slices.IsSortedFunc(places, wire.MachinePlace.Compare) || len(slices.Compact(places)) != 502 {
+			t.Errorf("limit %d: %d machines in %d pages", limit, len(places), pages)
+		}
+	}
+}
+
+func TestListWithoutLimitIsOrderedByID(t *testing.T) {
+	doc := fetch[wire.Machines](listWorld(t, 30, nil), "GET", "/v1/machines?owner=owner", "")
+	if len(doc.Machines) != 31 || doc.Paged || !slices.IsSortedFunc(doc.Machines, func(a, b wire.Machine) int { return strings.Compare(a.ID, b.ID) }) {
+		t.Errorf("%+v", doc)
+	}
+}
+
+func TestNamesAreCompletedAndResolved(t *testing.T) {
+	w := listWorld(t, 111, map[string]string{"env": "prod"})
+	for path, want := range map[string]string{"/v1/names?prefix=web-11": "web-110", "/v1/names?prefix=m": "", "/v1/labels": "env", "/v1/labels?prefix=env%3D": "env=prod"} {
+		if got := fetch[wire.Words](w, "GET", path, ""); strings.Join(got.Words, " ") != want {
+			t.Errorf("%s: %+v", path, got)
+		}
+	}
+	if got := fetch[wire.Words](w, "GET", wire.PathNames, ""); len(got.Words) != 111 {
+		t.Errorf("all names: %+v", got)
+	}
+	if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match=web", ""); len(doc.Machines) != 100 || doc.More != 11 {
+		t.Errorf("%d machines and %d more", len(doc.Machines), doc.More)
+	}
+	for _, typo := range []string{"wbe-007", "WEB-007", "web007", "webb-007", "wab-007"} {
+		if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match="+typo, ""); !slices.Equal(doc.Similar, []string{"web-007"}) {
+			t.Errorf("%s: %v", typo, doc.Similar)
+		}
+	}
+	found := fetch[wire.Resolved](w, "POST", wire.PathResolve, `{"words":["web-007","web-11","web","nobody","`+w.id+`","`+wire.NewMachineID()+`"]}`).Found
+	if len(found) != 3 || found[0].Machine.Name != "web-007" || found[1].Machine.Name != "web-110" || found[2].Machine.ID != w.id {
+		t.Errorf("%+v", found)
+	}
+}
+
+var badListQueries = []string{"limit=0", "limit=1001", "limit=x", "limit=1&after=web", "after=/m_aaaaaaaaaaaaaaaaaaaaaaaaaa", "match=a&limit=1",
+	"accepting=yes", "readiness=fine", "owner=a&owner=b", "color=red"}
+
+func TestBadListRequestsAreRefused(t *testing.T) {
+	w := listWorld(t, 0, nil)
+	for _, query := range badListQueries {
+		if rec := w.do("GET", wire.PathMachines+"?"+query, w.creds["owner"], ""); rec.Code != http.StatusBadRequest {
+			t.Errorf("%s: %d %s", query, rec.Code, rec.Body)
+		}
+	}
+	longest := strings.Repeat(`,"`+strings.Repeat("x", 63)+`"`, wire.MaxResolve)[1:]
+	for words, want := range map[string]int{`""`: 400, `"a b"`: 400, longest: 200, longest + `,"a"`: 400} {
+		if rec := w.do("POST", wire.PathResolve, w.creds["owner"], `{"words":[`+words+`]}`); rec.Code != want {
+			t.Errorf("%.20s: %d %s", words, rec.Code, rec.Body)
+		}
+	}
+}
+
+func FuzzListQuery(f *testing.F) {
+	for _, query := range append(badListQueries, "limit=1&after=web/m_aaaaaaaaaaaaaaaaaaaaaaaaaa", "match=wbe&selector=a!=b") {
+		f.Add(query)
+	}
+	w := listWorld(f, 3, nil)
+	f.Fuzz(func(t *testing.T, query string) {
+		if w.t = t; strings.ContainsFunc(query, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
+			return
+		}
+		if rec := w.do("GET", wire.PathMachines+"?"+query, w.creds["owner"], ""); rec.Code >= 500 || !json.Valid(rec.Body.Bytes()) {
+			t.Errorf("%d %s", rec.Code, rec.Body)
+		}
+	})
+}

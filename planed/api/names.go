@@ -1,0 +1,121 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// maxCandidates is the maximum number of machines in the answer to an ambiguous name or prefix.
+const maxCandidates = 100
+
+// match adds the machines that match a MACHINE argument of fleet to doc. If the argument is a
+// complete ID, only that machine matches. Otherwise, all machines with exactly this name match. If
+// there are none, all machines match whose name or ID starts with the argument.
+func (a *API) match(c *call, f filter, doc *wire.Machines) error {
+	if wire.IsMachineID(f.match) {
+		r, err := a.Store.Machine(c.ctx(), f.match)
+		if errors.Is(err, store.ErrNotFound) {
+			return nil
+		}
+		if err == nil && f.Selects(r, a.Store.Epoch()) {
+			doc.Machines = append(doc.Machines, a.view(r))
+		}
+		return err
+	}
+	sel := f.Selection
+	places, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
+	switch {
+	case err != nil:
+		return err
+	case len(places) == 0:
+		doc.Similar = wire.SimilarNames(f.match, func(name string) bool {
+			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // after an error, only the hint is missing
+			return len(found) > 0
+		})
+	case len(places) == maxCandidates:
+		census, err := a.Store.Census(c.ctx(), sel, "")
+		if err != nil {
+			return err
+		}
+		doc.More = max(0, census.All-maxCandidates)
+	}
+	slices.SortFunc(places, byID)
+	return a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {
+		doc.Machines = append(doc.Machines, a.view(r))
+		return nil
+	})
+}
+
+// named finds the machines with exactly this name. If there are none and orPrefix is true, it takes
+// the word as a prefix. It adds the condition that it used to sel.
+func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) ([]wire.MachinePlace, error) {
+	sel.Name = word
+	places, err := a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
+	if err != nil || len(places) > 0 || !orPrefix {
+		return places, err
+	}
+	sel.Name, sel.Prefix = "", word
+	return a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
+}
+
+// resolveBody is enough for wire.MaxResolve names of the maximum length.
+const resolveBody = 700 << 10
+
+// resolve is POST /v1/resolve. It skips prefixes of IDs, because each costs a search of the whole index.
+func (a *API) resolve(c *call, req wire.ResolveRequest) error {
+	if len(req.Words) > wire.MaxResolve {
+		return bad("words must have at most %d elements", wire.MaxResolve)
+	}
+	for _, word := range req.Words {
+		if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
+			return bad("%.64q is not a machine ID or name", word)
+		}
+	}
+	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
+		for _, word := range req.Words {
+			var sel store.Selection
+			places := []wire.MachinePlace{{ID: word}}
+			if !wire.IsMachineID(word) {
+				places, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
+			}
+			if err == nil && len(places) == 1 {
+				err = a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error { return add(wire.ResolvedWord{Word: word, Machine: a.view(r)}) })
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// names is GET /v1/names.
+func (a *API) names(c *call) error {
+	return c.answerWords(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
+		// "-" is lower than every name, and machines without a name come before it.
+		places, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachinePlace{Name: "-"}, limit)
+		for _, p := range places {
+			names = append(names, p.Name)
+		}
+		return names, err
+	})
+}
+
+// labels is GET /v1/labels.
+func (a *API) labels(c *call) error { return c.answerWords(a.Store.Labels) }
+
+// answerWords sends the sorted words that start with the query parameter prefix.
+func (c *call) answerWords(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
+	var prefix string
+	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
+		return bad("%s", err)
+	}
+	words, err := find(c.ctx(), prefix, wire.MaxPage+1)
+	first := slices.Compact(words[:min(len(words), wire.MaxPage)])
+	return c.answerOr(wire.Words{Schema: wire.SchemaWords, More: len(words) > wire.MaxPage, Words: append([]string{}, first...)}, err)
+}

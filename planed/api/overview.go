@@ -1,0 +1,68 @@
+package api
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+// overview is GET /v1/overview. It reads no row of a machine.
+func (a *API) overview(c *call) error {
+	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
+	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers} {
+		if err := add(c, &doc); err != nil {
+			return err
+		}
+	}
+	return c.answer(doc)
+}
+
+func (a *API) addMachines(c *call, doc *wire.Overview) error {
+	all := a.selection()
+	census, err := a.Store.Census(c.ctx(), all, "")
+	doc.Machines = wire.MachineCounts(census.Counts)
+	first := func(count int, sel store.Selection) (places []wire.MachinePlace) {
+		if err == nil {
+			sel.Policy, sel.Now = all.Policy, all.Now
+			places, err = a.Store.FindMachines(c.ctx(), sel, wire.MachinePlace{}, min(count, wire.OverviewNames))
+		}
+		return places
+	}
+	doc.Silent = first(census.Silent, store.Selection{Lifecycle: wire.LifecycleUnknown})
+	doc.Blocked = first(census.Blocked, store.Selection{Readiness: wire.Blocked})
+	doc.Clones = first(census.Clones, store.Selection{CloneSuspected: true})
+	doc.Never = first(census.Never, store.Selection{Presence: wire.Never})
+	return err
+}
+
+func (a *API) addOrders(c *call, doc *wire.Overview) error {
+	now := a.Now()
+	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Since: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
+	doc.Orders = len(orders)
+	for _, o := range orders {
+		switch o.StateAt(now) {
+		case wire.OrderRefused, wire.OrderInterrupted, wire.OrderExpired:
+			doc.FailedOrders++
+		case wire.OrderDone:
+			if o.Exit != nil && *o.Exit != 0 {
+				doc.FailedOrders++
+			}
+		}
+	}
+	return err
+}
+
+func (a *API) addStragglers(c *call, doc *wire.Overview) error {
+	doc.Stragglers = map[string]int{}
+	for kind := range a.engines {
+		s, err := a.Store.RotationState(c.ctx(), kind)
+		if err != nil {
+			return err
+		}
+		if s.Running() {
+			doc.Stragglers[kind] = a.Store.Tally(kind, s.Moved, s.Left).Behind
+		}
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package api
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"sync"
+
+	"fleet.example/fleet/planed/redact"
+)
+
+// list is an array that is being sent.
+type list struct {
+	out  *bufio.Writer
+	row  bytes.Buffer
+	enc  *json.Encoder // writes to row
+	size int           // the bytes of all elements so far
+	next string        // if it is set, the field next follows the array
+}
+
+func (l *list) add(v any) error {
+	if l.row.Reset(); l.size > 0 {
+		l.row.WriteByte(',')
+	}
+	if err := l.enc.Encode(v); err != nil {
+		return err
+	}
+	n, err := l.out.Write(bytes.TrimSuffix(l.row.Bytes(), []byte("\n")))
+	l.size += n
+	return err
+}
+
+var listBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10) }}
+
+// stream sends a document whose last field is an array, so that the array is never in memory as a
+// whole. head is the document with an empty array. each calls add for every element.
+func (a *API) stream(c *call, head any, each func(add func(any) error) error) error {
+	return a.streamList(c, head, func(l *list) error { return each(l.add) })
+}
+
+// streamList is like stream, for a caller that needs the fields of the list.
+func (a *API) streamList(c *call, head any, fill func(*list) error) error {
+	start, err := json.Marshal(head)
+	if err != nil {
+		return err
+	}
+	h := c.w.Header()
+	h["Content-Type"] = jsonType
+	h["Cache-Control"] = noStore
+	out := listBuffers.Get().(*bufio.Writer)
+	out.Reset(c.w)
+	defer listBuffers.Put(out)
+	defer out.Reset(nil)
+	out.Write(start[:len(start)-len("]}")])
+	l := &list{out: out}
+	l.enc = json.NewEncoder(&l.row)
+	if err := fill(l); err != nil {
+		// The HTTP status has possibly been sent already. The plane can then report the error only
+		// by ending the answer early.
+		if c.ctx().Err() == nil { // a client may stop reading, as in fleet ls | head
+			a.Log.Warn("cannot send a complete list", "error", redact.Addresses(err.Error()))
+		}
+		panic(http.ErrAbortHandler) // so that the client notices that the list is incomplete
+	}
+	out.WriteByte(']')
+	if l.next != "" {
+		next, _ := json.Marshal(l.next) // a string always has a JSON form
+		out.WriteString(`,"next":` + string(next))
+	}
+	out.WriteString("}\n")
+	out.Flush()
+	return nil
+}

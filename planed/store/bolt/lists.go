@@ -1,0 +1,80 @@
+package bolt
+
+import (
+	"context"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/index"
+)
+
+func (s *Store) query(sel store.Selection) index.Query {
+	// The writer adds the page of a slot before it adds the machine to the index.
+	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheck: func(slot uint32) int64 {
+		return (*s.pages.Load())[slot/perPage].at[slot%perPage].Load()
+	}}
+}
+
+// FindMachines implements store.Lists.
+func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error) {
+	return s.listed.Find(ctx, s.query(sel), after, limit)
+}
+
+// Census implements store.Lists.
+func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (store.Census, error) {
+	return s.listed.Census(ctx, s.query(sel), label)
+}
+
+// Labels implements store.Lists.
+func (s *Store) Labels(_ context.Context, prefix string, limit int) ([]string, error) {
+	return s.listed.Labels(prefix, limit), nil
+}
+
+// ReadMachines implements store.Lists.
+func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []wire.MachinePlace, f func(*machine.Row) error) error {
+	epoch := s.Epoch()
+	for part := range slices.Chunk(places, chunk) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		rows, err := s.rowsAt(part)
+		if err != nil {
+			return err
+		}
+		for _, r := range rows {
+			if !sel.Selects(r, epoch) {
+				continue
+			}
+			if err := f(r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// rowsAt reads the rows that exist, in one transaction.
+func (s *Store) rowsAt(places []wire.MachinePlace) ([]*machine.Row, error) {
+	rows := make([]*machine.Row, 0, len(places))
+	err := s.db.View(func(t *bbolt.Tx) error {
+		c := t.Bucket(bucketMachine).Cursor()
+		for _, p := range places {
+			k, v := c.Seek([]byte(p.ID))
+			if k == nil || string(k) != p.ID {
+				continue
+			}
+			r, slot, err := decode(p.ID, v)
+			if err != nil {
+				return err
+			}
+			s.recall(r, slot)
+			rows = append(rows, r)
+		}
+		return nil
+	})
+	return rows, err
+}

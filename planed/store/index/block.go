@@ -1,0 +1,99 @@
+package index
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// maxBlock is the maximum number of entries in a block.
+const maxBlock = 128
+
+// block holds neighboring entries. Their names and their terms follow each other in the same order.
+type block struct {
+	entries []entry
+	names   []byte
+	terms   []term
+}
+
+type entry struct {
+	slot              uint32
+	nameEnd, termsEnd int32 // positions in block.names and block.terms
+	traits            machine.Traits
+	id                [28]byte
+}
+
+// starts returns where the name and the terms of entry i start.
+func (b *block) starts(i int) (name, terms int) {
+	if i == 0 {
+		return 0, 0
+	}
+	return int(b.entries[i-1].nameEnd), int(b.entries[i-1].termsEnd)
+}
+
+func (b *block) name(i int) []byte {
+	start, _ := b.starts(i)
+	return b.names[start:b.entries[i].nameEnd]
+}
+
+func (b *block) termsOf(i int) []term {
+	_, start := b.starts(i)
+	return b.terms[start:b.entries[i].termsEnd]
+}
+
+func (b *block) place(i int) wire.MachinePlace {
+	return wire.MachinePlace{Name: string(b.name(i)), ID: string(b.entries[i].id[:])}
+}
+
+// after reports whether entry i comes after p.
+func (b *block) after(i int, p wire.MachinePlace) bool {
+	if name := b.name(i); string(name) != p.Name {
+		return string(name) > p.Name
+	}
+	return string(b.entries[i].id[:]) > p.ID
+}
+
+func (b *block) insert(i int, e entry, name string, terms []term) {
+	nameAt, termsAt := b.starts(i)
+	e.nameEnd, e.termsEnd = int32(nameAt), int32(termsAt)
+	b.entries = insertTight(b.entries, i, e)
+	b.names = insertTight(b.names, nameAt, []byte(name)...)
+	b.terms = insertTight(b.terms, termsAt, terms...)
+	b.shift(i, len(name), len(terms))
+}
+
+// insertTight is like slices.Insert, but a full slice grows by a quarter instead of doubling.
+func insertTight[T any](s []T, i int, values ...T) []T {
+	if n := len(s) + len(values); n > cap(s) {
+		s = append(slices.Grow([]T(nil), n+n/4), s...)
+	}
+	return slices.Insert(s, i, values...)
+}
+
+func (b *block) remove(i int) {
+	nameAt, termsAt := b.starts(i)
+	nameEnd, termsEnd := b.starts(i + 1)
+	b.entries = slices.Delete(b.entries, i, i+1)
+	b.names = slices.Delete(b.names, nameAt, nameEnd)
+	b.terms = slices.Delete(b.terms, termsAt, termsEnd)
+	b.shift(i, nameAt-nameEnd, termsAt-termsEnd)
+}
+
+// shift moves the positions of entry i and of all later entries.
+func (b *block) shift(i, names, terms int) {
+	for ; i < len(b.entries); i++ {
+		b.entries[i].nameEnd += int32(names)
+		b.entries[i].termsEnd += int32(terms)
+	}
+}
+
+// split moves the upper half of the entries to a new block.
+func (b *block) split() *block {
+	half := len(b.entries) / 2
+	nameAt, termsAt := b.starts(half)
+	upper := &block{slices.Clone(b.entries[half:]), slices.Clone(b.names[nameAt:]), slices.Clone(b.terms[termsAt:])}
+	upper.shift(0, -nameAt, -termsAt)
+	*b = block{slices.Clone(b.entries[:half]), slices.Clone(b.names[:nameAt]), slices.Clone(b.terms[:termsAt])}
+	return upper
+}

@@ -1,0 +1,92 @@
+// Package index finds machines by name, owner, label and state without reading their rows. It is
+// for a store that runs in one process.
+//
+// The index is only in memory. A store builds it from the rows at each start, and calls Put after
+// each commit and before the answer. So a crash, a restore or an older planed cannot leave an index
+// that disagrees with the rows.
+//
+// Each machine that is not deleted has exactly one entry. The entries are sorted by name and ID, in
+// blocks that are never empty. A binary search finds a name. A label, an owner, a version and a
+// blocker are terms, and an entry lists the numbers of its terms. A search for a term skips each
+// block that lacks the number. Entries contain no pointers, so the garbage collector skips them.
+//
+// A search holds the lock for only a few blocks at a time, so it does not delay the writer. Blocks
+// and the numbers of terms can change in between. A search therefore remembers only its place.
+//
+// The package must not know files or transactions.
+package index
+
+import (
+	"slices"
+	"sort"
+	"sync"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Index is safe for concurrent use. The zero value is empty.
+type Index struct {
+	mu     sync.RWMutex
+	blocks []*block
+	home   []*block // by slot: the block that has the entry, or nil
+	terms  dictionary
+}
+
+// Put adds, updates or removes the entry of a row. slot is a small number that belongs to this
+// machine alone.
+func (x *Index) Put(r *machine.Row, slot uint32) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if missing := int(slot) + 1 - len(x.home); missing > 0 {
+		x.home = append(x.home, make([]*block, missing)...)
+	}
+	terms := make([]term, 0, 16)
+	if r.Deleted == nil {
+		terms = x.terms.acquireAll(terms, r)
+	}
+	if b := x.home[slot]; b != nil {
+		i := slices.IndexFunc(b.entries, func(e entry) bool { return e.slot == slot })
+		x.terms.release(b.termsOf(i))
+		if r.Deleted == nil && string(b.name(i)) == r.Name && slices.Equal(b.termsOf(i), terms) {
+			b.entries[i].traits = r.Traits()
+			return
+		}
+		x.home[slot] = nil
+		if b.remove(i); len(b.entries) == 0 {
+			x.blocks = slices.DeleteFunc(x.blocks, func(other *block) bool { return other == b })
+		}
+	}
+	if r.Deleted == nil {
+		x.insert(r, slot, terms)
+	}
+}
+
+func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
+	n, i := x.seek(wire.MachinePlace{Name: r.Name, ID: r.ID})
+	if len(x.blocks) == 0 {
+		x.blocks = []*block{{}}
+	}
+	b, e := x.blocks[n], entry{slot: slot, traits: r.Traits()}
+	copy(e.id[:], r.ID)
+	b.insert(i, e, r.Name, terms)
+	x.home[slot] = b
+	if len(b.entries) > maxBlock {
+		upper := b.split()
+		x.blocks = slices.Insert(x.blocks, n+1, upper)
+		for _, e := range upper.entries {
+			x.home[e.slot] = upper
+		}
+	}
+}
+
+// seek returns the block and the position behind the last entry that is not after p. The position
+// can be the end of the block.
+func (x *Index) seek(p wire.MachinePlace) (n, i int) {
+	if len(x.blocks) == 0 {
+		return 0, 0
+	}
+	n = sort.Search(len(x.blocks)-1, func(n int) bool { return x.blocks[n+1].after(0, p) })
+	b := x.blocks[n]
+	return n, sort.Search(len(b.entries), func(i int) bool { return b.after(i, p) })
+}

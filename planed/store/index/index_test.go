@@ -1,0 +1,117 @@
+package index
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
+
+// seldom returns the zero value most of the time.
+func seldom[T any](r *rand.Rand, from ...T) (v T) {
+	if r.IntN(6) == 0 {
+		return pick(r, from...)
+	}
+	return v
+}
+
+func randomRow(r *rand.Rand, id string) *machine.Row {
+	row := &machine.Row{ID: id, Name: pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900))), Owner: pick(r, "dana", "mo"),
+		Labels:         map[string]string{pick(r, "env", "tier"): pick(r, "", "prod"), "rack": fmt.Sprint(r.IntN(3000))},
+		LastCheck:      pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
+		CloneSuspected: seldom(r, true), Deleted: seldom(r, &machine.Deleted{})}
+	row.Told = machine.Told{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
+		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
+	row.Told.Version = pick(r, "", "1", "2")
+	return row
+}
+
+func randomSelection(r *rand.Rand) store.Selection {
+	labels, _ := wire.ParseSelector(pick(r, "", "", "", "env=", "env!=prod", "env=prod,rack!=7", "rack=7", "no=such", "no!=such"))
+	return store.Selection{Name: seldom(r, "web", "web1", "x"), Prefix: seldom(r, "m", "m_a", "m1", "web1"), NamePrefix: seldom(r, "m", "web"),
+		Owner: seldom(r, "mo"), Labels: labels, Blocker: seldom(r, "disk"), AgentVersion: seldom(r, "2"), Presence: seldom(r, presences[:]...),
+		Lifecycle: seldom(r, wire.LifecycleUnknown, wire.LifecycleStopped), Readiness: seldom(r, wire.Blocked, wire.Ready),
+		Accepting: seldom(r, new(true), new(false)), CloneSuspected: seldom(r, true), Now: now}
+}
+
+func TestIndexAgreesWithRows(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	var x Index
+	rows := make([]*machine.Row, 2*blocksPerLock*maxBlock)
+	for slot := range rows {
+		rows[slot] = randomRow(r, wire.NewMachineID())
+		x.Put(rows[slot], uint32(slot))
+	}
+	for range 200 {
+		for range 50 {
+			slot := r.IntN(len(rows))
+			if rows[slot].CloneSuspected = !rows[slot].CloneSuspected; r.IntN(4) > 0 {
+				rows[slot] = randomRow(r, rows[slot].ID)
+			}
+			x.Put(rows[slot], uint32(slot))
+		}
+		q := Query{Selection: randomSelection(r), LastCheck: func(slot uint32) int64 { return max(0, rows[slot].LastCheck.UnixMicro()) },
+			Epoch: machine.Epoch{Opened: now.Add(-pick(r, time.Minute, time.Hour)), Alive: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
+		var want []wire.MachinePlace
+		var counts store.Counts
+		blocked := 0
+		for _, row := range rows {
+			if q.Selects(row, q.Epoch) {
+				want = append(want, wire.MachinePlace{Name: row.Name, ID: row.ID})
+				counts.Add(row.Traits().State(row.View(q.Policy, q.Epoch, now).Presence), 1)
+				blocked += min(1, len(row.Told.Blockers))
+			}
+		}
+		slices.SortFunc(want, wire.MachinePlace.Compare)
+		got, _ := x.Find(t.Context(), q, wire.MachinePlace{}, 1+r.IntN(200))
+		if len(got) > 0 {
+			rest, _ := x.Find(t.Context(), q, got[len(got)-1], len(rows))
+			got = append(got, rest...)
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("%+v: found %d machines, want %d", q, len(got), len(want))
+		}
+		if c, _ := x.Census(t.Context(), q, "rack"); c.Counts != counts || c.Blockers["disk"] != blocked || len(c.Groups) > store.MaxGroups {
+			t.Fatalf("%+v: counted %+v and %v in %d groups, want %+v and %d", q, c.Counts, c.Blockers, len(c.Groups), counts, blocked)
+		}
+	}
+	for slot, row := range rows {
+		row.Deleted = &machine.Deleted{}
+		x.Put(row, uint32(slot))
+	}
+	if len(x.blocks) > 0 || len(x.terms.numbers) > 0 {
+		t.Errorf("an empty index keeps %d blocks and the terms %v", len(x.blocks), x.terms.numbers)
+	}
+}
+
+func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
+	const stable = 2 * blocksPerLock * maxBlock
+	r := rand.New(rand.NewPCG(3, 4))
+	var x Index
+	for slot := range uint32(stable) {
+		x.Put(&machine.Row{ID: wire.NewMachineID(), Name: fmt.Sprint("web", slot), Owner: "ola"}, slot)
+	}
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() {
+		for slot := range uint32(stable) {
+			x.Put(randomRow(r, wire.NewMachineID()), stable+slot)
+		}
+	})
+	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheck: func(uint32) int64 { return 0 }}
+	for range 50 {
+		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
+			t.Fatal(c.All, err)
+		}
+	}
+}

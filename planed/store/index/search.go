@@ -1,0 +1,234 @@
+package index
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// Query is a selection with the facts that decide presence. The index does not contain the times of
+// checks, because a plain check must not wait for its lock.
+type Query struct {
+	store.Selection
+	Epoch machine.Epoch
+	// LastCheck returns the time of a machine's last check in microseconds since 1970, or 0.
+	LastCheck func(slot uint32) int64
+}
+
+// Positions in presences.
+const (
+	present = iota
+	absent
+	never
+)
+
+var presences = [...]string{present: wire.Present, absent: wire.Absent, never: wire.Never}
+
+// byState has a value for each state that a machine can have.
+type byState[T any] [machine.TraitsLimit][len(presences)]T
+
+// blocksPerLock is how many blocks a search reads before it releases the lock.
+const blocksPerLock = 32
+
+// search is one run of a query.
+type search struct {
+	Query
+	visit func(b *block, i, presence int) (more bool) // runs with the lock held
+
+	start      string // all selected names start with this text
+	must, not  []term // valid while the lock is held
+	prepared   bool   // the following fields are set
+	selected   byState[bool]
+	since, now int64 // a machine whose last check is between these times is present
+}
+
+// run calls s.visit for each selected entry behind the place.
+func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) error {
+	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.CanStartMachineID(s.Prefix) {
+		s.start = s.Prefix
+	}
+	if after.Name < s.start {
+		after = wire.MachinePlace{Name: s.start}
+	}
+	for more := true; more; after, more = x.step(s, after) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// step searches the next blocks. If more is true, the search continues behind last.
+func (x *Index) step(s *search, after wire.MachinePlace) (last wire.MachinePlace, more bool) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	if s.lookUp(&x.terms); slices.Contains(s.must, 0) {
+		return last, false
+	}
+	n, i := x.seek(after)
+	for end := min(n+blocksPerLock, len(x.blocks)); n < end; n, i = n+1, 0 {
+		if !s.block(x.blocks[n], i) {
+			return last, false
+		}
+	}
+	if n == len(x.blocks) {
+		return last, false
+	}
+	b := x.blocks[n-1]
+	return b.place(len(b.entries) - 1), true
+}
+
+// lookUp finds the terms that an entry must have, and those that it must not have.
+func (s *search) lookUp(d *dictionary) {
+	s.must, s.not = s.must[:0], s.not[:0]
+	for _, c := range s.Labels {
+		if t := d.numbers[c.Key][c.Value]; !c.Not {
+			s.must = append(s.must, t)
+		} else if t != 0 {
+			s.not = append(s.not, t)
+		}
+	}
+	for _, c := range [...][2]string{{keyOwner, s.Owner}, {keyVersion, s.AgentVersion}, {keyBlocker, s.Blocker}} {
+		if c[1] != "" {
+			s.must = append(s.must, d.numbers[c[0]][c[1]])
+		}
+	}
+}
+
+// block searches a block from entry i on. It returns false if the search has ended.
+func (s *search) block(b *block, i int) bool {
+	possible := containsAll(b.terms, s.must)
+	byName, byTerms := s.start != "" || s.Prefix != "", len(s.must)+len(s.not) > 0
+	for ; i < len(b.entries); i++ {
+		if byName && s.passed(b.name(i)) {
+			return false
+		}
+		if !possible {
+			break
+		}
+		e := &b.entries[i]
+		if byName && !s.selectsName(b.name(i), e.id[:]) || byTerms && !s.selectsTerms(b.termsOf(i)) {
+			continue
+		}
+		if !s.prepared {
+			s.prepare()
+		}
+		selected := s.selected[e.traits]
+		if selected == [len(presences)]bool{} {
+			continue
+		}
+		if p := s.presence(e.slot); selected[p] && !s.visit(b, i, p) {
+			return false
+		}
+	}
+	return true
+}
+
+// passed reports whether a name comes after all names that can be selected.
+func (s *search) passed(name []byte) bool {
+	return !hasPrefix(name, s.start) || s.Name != "" && string(name) != s.Name
+}
+
+func (s *search) selectsName(name, id []byte) bool {
+	return hasPrefix(name, s.NamePrefix) && (hasPrefix(name, s.Prefix) || hasPrefix(id, s.Prefix))
+}
+
+func (s *search) selectsTerms(have []term) bool {
+	return containsAll(have, s.must) && !slices.ContainsFunc(s.not, func(t term) bool { return slices.Contains(have, t) })
+}
+
+// prepare decides once which states are selected. A search for a name that no machine has ends
+// without this work.
+func (s *search) prepare() {
+	s.prepared, s.since, s.now = true, s.Policy.PresentSince(s.Now, s.Epoch).UnixMicro(), s.Now.UnixMicro()
+	for traits := range machine.TraitsLimit {
+		for p, presence := range presences {
+			s.selected[traits][p] = s.SelectsState(traits.State(presence))
+		}
+	}
+}
+
+func (s *search) presence(slot uint32) int {
+	switch last := s.LastCheck(slot); {
+	case last == 0:
+		return never
+	case last > s.now:
+		presence, _ := s.Policy.Presence(time.UnixMicro(last), s.Now, s.Epoch)
+		return slices.Index(presences[:], presence)
+	case last < s.since:
+		return absent
+	}
+	return present
+}
+
+func hasPrefix(b []byte, prefix string) bool {
+	return len(b) >= len(prefix) && string(b[:len(prefix)]) == prefix
+}
+
+func containsAll(have, want []term) bool {
+	for _, t := range want {
+		if !slices.Contains(have, t) {
+			return false
+		}
+	}
+	return true
+}
+
+// Find implements FindMachines of store.Lists.
+func (x *Index) Find(ctx context.Context, q Query, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
+	if limit <= 0 {
+		return nil, nil
+	}
+	err = x.run(ctx, &search{Query: q, visit: func(b *block, i, _ int) bool {
+		found = append(found, b.place(i))
+		return len(found) < limit
+	}}, after)
+	return found, err
+}
+
+// Census implements the method of store.Lists.
+func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census, error) {
+	c := store.Census{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
+	groups, rest := map[string]*byState[int]{}, new(byState[int])
+	err := x.run(ctx, &search{Query: q, visit: func(b *block, i, presence int) bool {
+		group := rest
+		for _, t := range b.termsOf(i) {
+			switch m := &x.terms.meanings[t]; m.key {
+			case keyOwner, keyVersion:
+			case keyBlocker:
+				if len(c.Blockers) < store.MaxGroups || c.Blockers[m.value] > 0 {
+					c.Blockers[m.value]++
+				}
+			case label:
+				if g := groups[m.value]; g != nil {
+					group = g
+				} else if len(groups) < store.MaxGroups {
+					group = new(byState[int])
+					groups[m.value] = group
+				}
+			}
+		}
+		group[b.entries[i].traits][presence]++
+		return true
+	}}, wire.MachinePlace{})
+	sum := func(group *byState[int]) (counts store.Counts) {
+		for traits := range machine.TraitsLimit {
+			for p, n := range group[traits] {
+				state := traits.State(presences[p])
+				counts.Add(state, n)
+				c.Add(state, n)
+			}
+		}
+		return counts
+	}
+	c.Rest = sum(rest)
+	for value, group := range groups {
+		c.Groups[value] = new(sum(group))
+	}
+	return c, err
+}

@@ -1,0 +1,111 @@
+package index
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/planed/machine"
+)
+
+// term is the number of a key with a value. No entry has the term 0.
+type term uint32
+
+// Keys of the terms that are not labels. The key of a label cannot start with reserved.
+const (
+	reserved   = "@"
+	keyOwner   = reserved + "owner"
+	keyVersion = reserved + "version"
+	keyBlocker = reserved + "blocker"
+)
+
+// dictionary has exactly the terms that some entry uses. It forgets the others, because a machine
+// can report a new version or blocker with every check.
+type dictionary struct {
+	numbers  map[string]map[string]term // by key and value
+	meanings []meaning                  // by term
+	free     []term
+}
+
+type meaning struct {
+	key, value string
+	uses       int
+}
+
+// acquireAll appends the terms of a row in ascending order, and counts one use of each.
+func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
+	terms = append(terms, d.number(keyOwner, r.Owner), d.number(keyVersion, r.Told.Version))
+	for key, value := range r.Labels {
+		terms = append(terms, d.number(key, value))
+	}
+	for _, b := range r.Told.Blockers {
+		terms = append(terms, d.number(keyBlocker, b.Code))
+	}
+	slices.Sort(terms)
+	terms = slices.Compact(terms) // two blockers can have the same code
+	for _, t := range terms {
+		d.meanings[t].uses++
+	}
+	return terms
+}
+
+// number returns a term, and adds it if it is new.
+func (d *dictionary) number(key, value string) term {
+	if t := d.numbers[key][value]; t != 0 {
+		return t
+	}
+	if d.numbers == nil {
+		d.numbers, d.meanings = map[string]map[string]term{}, make([]meaning, 1)
+	}
+	key, value = strings.Clone(key), strings.Clone(value) // they can be parts of a whole record
+	t := term(len(d.meanings))
+	if last := len(d.free) - 1; last >= 0 {
+		t, d.free = d.free[last], d.free[:last]
+	} else {
+		d.meanings = append(d.meanings, meaning{})
+	}
+	if d.numbers[key] == nil {
+		d.numbers[key] = map[string]term{}
+	}
+	d.numbers[key][value], d.meanings[t] = t, meaning{key: key, value: value}
+	return t
+}
+
+func (d *dictionary) release(terms []term) {
+	for _, t := range terms {
+		m := &d.meanings[t]
+		if m.uses--; m.uses > 0 {
+			continue
+		}
+		if delete(d.numbers[m.key], m.value); len(d.numbers[m.key]) == 0 {
+			delete(d.numbers, m.key)
+		}
+		*m, d.free = meaning{}, append(d.free, t)
+	}
+}
+
+// Labels implements the method of store.Lists.
+func (x *Index) Labels(prefix string, limit int) []string {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	key, start, hasValue := strings.Cut(prefix, "=")
+	if !hasValue || strings.HasPrefix(key, reserved) {
+		return firstKeys(x.terms.numbers, key, limit)
+	}
+	words := firstKeys(x.terms.numbers[key], start, limit)
+	for i := range words {
+		words[i] = key + "=" + words[i]
+	}
+	return words
+}
+
+// firstKeys returns the lowest keys of m that start with prefix and are not reserved.
+func firstKeys[V any](m map[string]V, prefix string, limit int) (keys []string) {
+	for k := range m {
+		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reserved) || len(keys) == limit && (limit == 0 || k > keys[limit-1]) {
+			continue
+		}
+		i, _ := slices.BinarySearch(keys, k)
+		keys = slices.Insert(keys, i, k)[:min(len(keys)+1, limit)]
+	}
+	return keys
+}

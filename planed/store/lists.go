@@ -1,0 +1,102 @@
+package store
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Lists is the part of a store that selects and counts machines. Only ReadMachines reads rows. The
+// other methods use an index. All methods leave out deleted machines, and see every change that was
+// answered before the call.
+type Lists interface {
+	// FindMachines returns at most limit selected machines, sorted by name and ID. The list starts
+	// behind the place after, which is zero for the first page and the last result for the next one.
+	// A machine that is renamed meanwhile can be on two pages or on none.
+	FindMachines(ctx context.Context, sel Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
+	// ReadMachines calls f for the machines with the IDs of these places, in the same order. It
+	// skips a machine that sel does not select any more. No transaction or lock is held while f runs.
+	ReadMachines(ctx context.Context, sel Selection, places []wire.MachinePlace, f func(*machine.Row) error) error
+	// Census counts the selected machines. If label is not empty, it also counts them for each
+	// value of this label.
+	Census(ctx context.Context, sel Selection, label string) (Census, error)
+	// Labels returns at most limit sorted words that start with prefix. If prefix contains "=", the
+	// words are the labels in use, as KEY=VALUE. Otherwise, they are the keys in use.
+	Labels(ctx context.Context, prefix string, limit int) ([]string, error)
+}
+
+// Selection selects machines. A machine must match every field that is not zero.
+type Selection struct {
+	Name         string // the exact name
+	Prefix       string // the start of the name or of the ID
+	NamePrefix   string // the start of the name
+	Owner        string
+	Labels       wire.Selector
+	Blocker      string // the code of a blocker of any severity
+	AgentVersion string
+
+	Presence, Lifecycle, Readiness string
+	Accepting                      *bool
+	CloneSuspected                 bool
+
+	// Policy and Now decide the presence of a machine.
+	Policy machine.Policy
+	Now    time.Time
+}
+
+// Selects defines the meaning of a selection. An index must give the same result.
+func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
+	presence, _ := s.Policy.Presence(r.LastCheck, s.Now, e)
+	return r.Deleted == nil && allows(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
+		(strings.HasPrefix(r.Name, s.Prefix) || strings.HasPrefix(r.ID, s.Prefix)) &&
+		allows(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && allows(s.AgentVersion, r.Told.Version) &&
+		(s.Blocker == "" || slices.ContainsFunc(r.Told.Blockers, func(b wire.Blocker) bool { return b.Code == s.Blocker })) &&
+		s.SelectsState(r.Traits().State(presence))
+}
+
+// SelectsState is the part of Selects that is about the state.
+func (s *Selection) SelectsState(st machine.State) bool {
+	return allows(s.Presence, st.Presence) && allows(s.Lifecycle, st.Lifecycle) && allows(s.Readiness, st.Readiness) &&
+		(s.Accepting == nil || *s.Accepting == st.Accepting) && (!s.CloneSuspected || st.CloneSuspected)
+}
+
+func allows(want, have string) bool { return want == "" || want == have }
+
+// MaxGroups limits the length of Census.Groups and of Census.Blockers.
+const MaxGroups = 1000
+
+// Census counts selected machines.
+type Census struct {
+	Counts
+	// Blockers counts the machines by the codes of their blockers, warnings included.
+	Blockers map[string]int
+	// Groups has the counts for each value of the label. Rest counts the machines that are in no
+	// group: they lack the label, or the label has more than MaxGroups values.
+	Groups map[string]*Counts
+	Rest   Counts
+}
+
+// Counts counts machines by state.
+type Counts wire.MachineCounts
+
+// Add counts n machines that have this state.
+func (c *Counts) Add(s machine.State, n int) {
+	add := func(count *int, applies bool) {
+		if applies {
+			*count += n
+		}
+	}
+	c.All += n
+	add(&c.Present, s.Presence == wire.Present)
+	add(&c.Absent, s.Presence == wire.Absent)
+	add(&c.Never, s.Presence == wire.Never)
+	add(&c.Silent, s.Lifecycle == wire.LifecycleUnknown)
+	add(&c.Stopped, s.Lifecycle == wire.LifecycleStopped)
+	add(&c.Blocked, s.Readiness == wire.Blocked)
+	add(&c.Clones, s.CloneSuspected)
+	add(&c.Accepting, s.Accepting)
+}

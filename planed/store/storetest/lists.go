@@ -1,0 +1,147 @@
+package storetest
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+func mustEdit(t *testing.T, s store.Store, id string, ch store.Change) {
+	t.Helper()
+	ch.By, ch.At = Owner, Base
+	if _, err := s.Edit(t.Context(), id, ch); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// selected returns the names of the selected machines. It reads them in pages of two.
+func selected(t *testing.T, s store.Store, sel store.Selection) string {
+	t.Helper()
+	var names []string
+	for after := (wire.MachinePlace{}); ; {
+		page, err := s.FindMachines(t.Context(), sel, after, 2)
+		if err != nil || len(page) > 2 {
+			t.Fatal(page, err)
+		}
+		if len(page) == 0 {
+			return strings.Join(names, " ")
+		}
+		before := len(names)
+		err = s.ReadMachines(t.Context(), sel, page, func(r *machine.Row) error { names = append(names, r.Name); return nil })
+		if err != nil || len(names)-before != len(page) {
+			t.Fatalf("found %v, but read %v: %v", page, names[before:], err)
+		}
+		after = page[len(page)-1]
+	}
+}
+
+func selectionFollowsChanges(t *testing.T, f Fixture) {
+	s, now := f.Open(t), Base.Add(time.Hour)
+	add := func(by machine.By, name, env string, checked time.Time, blockers ...string) *Box {
+		b := newBox(t, s, by)
+		mustEdit(t, s, b.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
+		b.Body = Running(blockers...)
+		b.Body.Name, b.Body.Version = name, "v-"+env
+		b.send(t, s, b.Secret, checked)
+		return b
+	}
+	add(Owner, "web", "prod", now)
+	add(Member, "web", "test", Base)
+	db := add(Owner, "db", "prod", now, "disk_floor")
+	moved, gone := add(Member, "old", "old", now), add(Owner, "gone", "old", now)
+	mustEdit(t, s, newBox(t, s, Owner).ID, store.Change{Rename: new("new")})
+
+	old := store.Selection{Labels: wire.Selector{{Key: "env", Value: "old"}}}
+	outdated, err := s.FindMachines(t.Context(), old, wire.MachinePlace{}, 9)
+	if err != nil || len(outdated) != 2 {
+		t.Fatal(outdated, err)
+	}
+	mustEdit(t, s, moved.ID, store.Change{Rename: new("web2")})
+	mustEdit(t, s, moved.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"rack": "7"}, Remove: []string{"env"}}})
+	mustEdit(t, s, gone.ID, store.Change{Delete: true})
+	if err := s.ReadMachines(t.Context(), old, outdated, func(r *machine.Row) error { return fmt.Errorf("%s is still selected", r.Name) }); err != nil {
+		t.Error(err)
+	}
+
+	check := func() {
+		for _, c := range []struct {
+			sel  store.Selection
+			want string
+		}{
+			{store.Selection{}, "db new web web web2"},
+			{store.Selection{Name: "web"}, "web web"},
+			{store.Selection{Name: "old"}, ""},
+			{store.Selection{Prefix: "we"}, "web web web2"},
+			{store.Selection{Prefix: db.ID[:20]}, "db"},
+			{store.Selection{NamePrefix: "m"}, ""},
+			{store.Selection{Owner: "mo"}, "web web2"},
+			{old, ""},
+			{store.Selection{Labels: wire.Selector{{Key: "env", Value: "prod"}}}, "db web"},
+			{store.Selection{Labels: wire.Selector{{Key: "env", Value: "prod", Not: true}}, Owner: "dana"}, "new"},
+			{store.Selection{Blocker: "disk_floor"}, "db"},
+			{store.Selection{AgentVersion: "v-old"}, "web2"},
+			{store.Selection{Presence: wire.Never}, "new"},
+			{store.Selection{Lifecycle: wire.LifecycleUnknown}, "web"},
+			{store.Selection{Readiness: wire.Blocked}, "db"},
+			{store.Selection{Accepting: new(true)}, "web web2"},
+		} {
+			c.sel.Now = now
+			if got := selected(t, s, c.sel); got != c.want {
+				t.Errorf("%+v selects %q, want %q", c.sel, got, c.want)
+			}
+		}
+		c, err := s.Census(t.Context(), store.Selection{Now: now}, "env")
+		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, Never: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
+			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Rest.All != 2 || c.Blockers["disk_floor"] != 1 {
+			t.Errorf("%+v, %v", c, err)
+		}
+		for prefix, want := range map[string]string{"": "env rack", "r": "rack", "env=": "env=prod env=test", "env=t": "env=test", "@owner=": ""} {
+			if got, err := s.Labels(t.Context(), prefix, 2); err != nil || strings.Join(got, " ") != want {
+				t.Errorf("labels for %q: %q, %v", prefix, got, err)
+			}
+		}
+	}
+	check()
+	if err := s.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.Crash(t, s)
+	s = f.Open(t)
+	defer s.Close()
+	check()
+}
+
+func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
+	s, late := f.Open(t), Base.Add(time.Hour)
+	for range 2 {
+		admitBox(t, s, Owner, late)
+		var group sync.WaitGroup
+		for range 210 {
+			group.Go(func() {
+				for range 10 {
+					a := machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}
+					if _, err := s.Admit(t.Context(), a, Base); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		group.Wait()
+	}
+	for want := 2; want <= 3; want++ {
+		if a, err := s.Audit(t.Context(), store.AuditFilter{Since: late}); err != nil || len(a.Entries) != want {
+			t.Errorf("%d entries, want %d: %v", len(a.Entries), want, err)
+		}
+		f.Crash(t, s)
+		s = f.Open(t)
+		admitBox(t, s, Owner, late)
+	}
+	s.Close()
+}
