@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"fleet.example/fleet/contrib/fakeplane"
 	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -107,6 +109,38 @@ func BenchmarkExecTrue(b *testing.B) {
 		took = append(took, float64(time.Since(began).Microseconds())/1000)
 	}
 	b.ReportMetric(median(took), "ms-median")
+}
+
+// loggedIn is a machine whose clients use a token from agentd login.
+type loggedIn struct {
+	*machine
+	token secret.Text
+}
+
+func (l loggedIn) Token(context.Context, bool) (secret.Text, error) { return l.token, nil }
+
+// BenchmarkLogin measures the reading of a login, and sessions with and without its environment.
+func BenchmarkLogin(b *testing.B) {
+	m, _ := benchMachine(b)
+	plain, login := m.client(), agentclient.New(loggedIn{m, secret.Of(strings.TrimSpace(m.must("", "login")))})
+	defer login.Close()
+	run := func(c *agentclient.Client) {
+		if _, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
+			b.Fatal(exit, err)
+		}
+	}
+	steps := map[string]func(){"ms-read": func() { m.must("", "login") }, "ms-session-plain": func() { run(plain) }, "ms-session-login": func() { run(login) }}
+	took := map[string][]float64{}
+	for b.Loop() {
+		for name, step := range steps {
+			began := time.Now()
+			step()
+			took[name] = append(took[name], float64(time.Since(began).Microseconds())/1000)
+		}
+	}
+	for name, times := range took {
+		b.ReportMetric(median(times), name)
+	}
 }
 
 // BenchmarkShimMemory measures the memory of the session host of a waiting session.

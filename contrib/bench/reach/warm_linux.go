@@ -66,6 +66,11 @@ func warm(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "exec", "u01", "--", "sh", "-c", "echo text >note"); err != nil {
 		return err
 	}
+	for range 20 {
+		if err := b.do("fleet", "exec", "u02", "--", "true"); err != nil {
+			return err
+		}
+	}
 	masters := append([]string{"far"}, names(spec.Accounts)...)
 	for _, name := range masters {
 		// Do not capture the output. The ssh master continues in the background and would keep
@@ -81,7 +86,8 @@ func warm(ctx context.Context, b *bench) (err error) {
 		b.line("fleet exec true over a shared connection", "fleet", "exec", "u01", "--", "true"),
 		b.line("fleet exec -i --env A=b true", "fleet", "exec", "-i", "--env", "A=b", "u01", "--", "true"),
 		b.line("fleet ls", "fleet", "ls"),
-		b.line("fleet sessions", "fleet", "sessions", "u01"),
+		b.line("fleet sessions, 20 sessions", "fleet", "sessions", "u02"),
+		b.line("fleet sessions, growing by 200 sessions", "fleet", "sessions", "u01"),
 		b.line("fleet file cat", "fleet", "file", "cat", "u01:note"),
 		b.line("fleet file ls", "fleet", "file", "ls", "u01:"),
 		b.line("fleet show", "fleet", "show", "u01"),
