@@ -8,10 +8,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Gate decides whether one of the machine's signers signed an encrypted order for this machine.
+// Gate checks that an encrypted order is meant for this machine and signed by one of its signers.
 type Gate struct {
 	Machine   func() string // the machine ID
-	Address   order.Address // of this machine
+	Address   order.Address // this machine's address, which an order must match
 	Key       Opener
 	Signature func(text, signature []byte) error // returns a NotStarted error if the signature is not accepted
 }

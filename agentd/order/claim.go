@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// busy describes the orders that run or start on the machine now.
+// busy describes the orders that are currently running or starting.
 type busy struct {
 	orders int
 	have   []string        // the IDs of these orders, for wire.OrderClaim.Have
 	lanes  map[string]bool // the lanes of these orders (see wire.OrderSubmission)
 	alone  bool            // one of these orders must run alone
-	// unreported means that the plane has not heard yet why an order did not start.
+	// "unreported" is true if an order failed to start and the plane has not been told yet.
 	unreported bool
 }
 
@@ -78,9 +78,9 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	if err != nil {
 		return err
 	}
-	// If the plane sent an order, ask again later even without an announcement: the plane possibly
-	// ignored the report about this order, and hands it out again. If the plane sent none, wait for an
-	// announcement, so that idle machines send no claims.
+	// If the plane sent an order, ask again later even without an announcement: the plane may ignore the
+	// report about this order and offer the order again. If the plane sent none, wait for an announcement,
+	// so that idle machines send no claims.
 	next := time.Duration(never)
 	if wire.IsOrderID(offer.ID) {
 		next = within(offer.NextS, minAskAfter, maxAskAfter)
@@ -94,9 +94,9 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	return nil
 }
 
-// accept starts an order that the plane has handed out, or prepares the report that the order does not
-// start. It returns false if the order only has to wait. The caller then claims no further orders,
-// because they would possibly have to wait for the same reason.
+// accept starts an order that the plane has handed out, or queues a report that says why the order cannot
+// start. It returns false if the order is postponed. The caller then stops claiming orders, because the
+// next ones might be postponed for the same reason.
 func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	o, err := r.Gate.Admit(offer.ID, offer.Sealed)
 	if err != nil {
@@ -128,8 +128,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	return true
 }
 
-// reportAgain makes the runner report an order again that the journal knows. The plane hands out such
-// an order again if it does not have the last report about it.
+// reportAgain makes the runner repeat its report about an order that is already in the journal. If the
+// plane offers such an order, it has missed the last report.
 func (r *Runner) reportAgain(n Name) {
 	r.Journal.Confirm(n, false)
 	r.mu.Lock()
@@ -137,8 +137,8 @@ func (r *Runner) reportAgain(n Name) {
 	delete(r.renewAt, n)
 }
 
-// refuse prepares the report about an order that does not start. It returns false if the order only has
-// to wait.
+// refuse queues a report that says why an order cannot start. It returns true if the refusal is final, and
+// false if the order is only postponed.
 func (r *Runner) refuse(id string, claim int64, err error) bool {
 	var why *NotStarted
 	if !errors.As(err, &why) {
@@ -155,7 +155,7 @@ func (r *Runner) refuse(id string, claim int64, err error) bool {
 func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
-		if code := r.Holds(); code != "" { // look again, because the preparation can take long
+		if code := r.Holds(); code != "" { // check again, because the preparation can take a long time
 			return waits(code)
 		}
 		err := r.Journal.Start(o, s.lane, session, r.Now())

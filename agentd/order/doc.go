@@ -16,33 +16,32 @@
 //
 //   - Before the write: the journal does not know the order, and nothing runs. The plane hands the
 //     order out again, because the machine does not list it in its next claim.
-//   - Between the write and the session: the journal names a session that does not exist. The order
-//     ends as interrupted. It does not start again, although nothing has run.
+//   - Between the write and the creation of the session: the journal names a session that does not exist.
+//     The order ends as interrupted. It does not start again, although nothing has run.
 //   - After the session was created: the session continues without agentd. The next agentd finds it
 //     by its ID.
 //
 // If the session was certainly not created, the machine removes the order from the journal and gives it
-// back to the plane. If the session possibly exists, the order stays in the journal.
+// back to the plane. If the session may exist, the order stays in the journal.
 //
 // # How long an order is remembered
 //
-// The journal remembers an order for wire.MaxOrderLife after it was signed, and for one more day. By
-// then, every order that was signed at the same time or earlier has expired. It is not enough to
-// remember an order until it expires, because the journal must also refuse these orders, which can
-// expire later:
+// The journal remembers an order until wire.MaxOrderLife plus one day after it was signed. By then, every
+// order that was signed at the same time or earlier has expired. It is not enough to remember an order
+// until it expires, because the journal must also refuse the following orders, which can expire later:
 //
-//   - A second order with the same ID, which was signed up to a day later. There is one if a submission
+//   - A second order with the same ID, which was signed up to a day later. This happens when a submission
 //     was repeated because the answer to the first one was lost.
 //   - An older order that the remembered order has replaced.
 //
 // If there are many orders, the journal remembers each one only until a day after it has expired.
 //
-// If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early
-// must not run again. The journal therefore has a floor: the latest time until which it had to remember
-// any order that it has forgotten. It refuses every order that expires before the floor. If the floor
-// were in the future, the journal would also refuse new orders. The machine therefore claims and forgets
-// orders only while its clock agrees with the plane's clock. A plane that lies about the time can only
-// delay and drop orders, which it can do anyway.
+// If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early must
+// not run again. The journal therefore has a floor: the latest retention deadline among the orders that it
+// has forgotten. It refuses every order that expires before the floor. If the floor were in the future, the
+// journal would also refuse new orders. The machine therefore claims and forgets orders only while its
+// clock agrees with the plane's clock. A plane that lies about the time can only delay and drop orders,
+// which it can do anyway.
 //
 // # A lost journal
 //

@@ -15,17 +15,17 @@ import (
 
 const (
 	journalSchema = "fleet.order-journal/v1"
-	// rememberAfter is added to the time for which the journal remembers an order. The package comment
-	// says why.
+	// rememberAfter is a safety margin: the journal keeps each order for this much longer. The package
+	// comment explains why.
 	rememberAfter = 24 * time.Hour
-	// If the journal has more than manyOrders orders, it remembers each one only until rememberAfter has
-	// passed since the order expired. If it has maxOrders orders, it accepts no more.
+	// If the journal has more than manyOrders orders, it remembers each one only until its expiry time plus
+	// rememberAfter. If it has maxOrders orders, it accepts no more.
 	manyOrders = 4096
 	maxOrders  = 16384
 )
 
-// File is the file of the journal. After a crash or an error during Create or Replace, it has either the
-// complete old content or the complete new content.
+// File stores the journal. After a crash or an error during Create or Replace, it has either the complete
+// old content or the complete new content.
 type File interface {
 	Read() ([]byte, error)     // the error wraps fs.ErrNotExist if there is no file
 	Create(data []byte) error  // the error wraps fs.ErrExist if there is a file
@@ -40,9 +40,9 @@ type Journal struct {
 	recipient string
 
 	mu      sync.Mutex
-	floor   time.Time // orders that expire before this time are refused, because the journal has possibly forgotten them
+	floor   time.Time // orders that expire before this time are refused, because they may have run and been forgotten
 	orders  map[Name]Entry
-	unsaved bool // the file possibly lacks the latest changes
+	unsaved bool // the file may lack the latest changes
 }
 
 // Name identifies an order. A machine that was deleted and admitted again has a new machine ID, and
@@ -99,8 +99,8 @@ func waits(code string) error   { return &NotStarted{wire.OrderWaiting, code} }
 var ErrKnown = errors.New("the journal knows the order")
 
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
-// created=true. If Open cannot read the file, it returns an error and changes nothing, because the file
-// possibly contains an intact journal.
+// created=true. If Open cannot read the file, it returns an error and changes nothing, because the file may
+// contain an intact journal.
 func Open(f File) (_ *Journal, created bool, err error) {
 	j := &Journal{file: f}
 	b, err := f.Read()
@@ -185,7 +185,7 @@ func (j *Journal) save() error {
 	return nil
 }
 
-// Save writes changes that could not be written before.
+// Save writes the journal if it has unsaved changes.
 func (j *Journal) Save() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -251,8 +251,8 @@ func (j *Journal) Abandon(n Name) error {
 	return j.change(func() { delete(j.orders, n) })
 }
 
-// End records how an order ended. If the write fails, Save repeats it. If agentd exits before that,
-// the next agentd finds the end again in the files of the session.
+// End records how an order ended. If the write fails, Save repeats it. If agentd exits before that, the
+// next agentd reads the result from the session's files again.
 func (j *Journal) End(n Name, state string, exit *int) error {
 	return j.change(func() {
 		if e, ok := j.orders[n]; ok && e.State == wire.OrderRunning {
@@ -300,7 +300,7 @@ func (j *Journal) Forget(now time.Time) {
 	}
 }
 
-// Orders returns the orders that run, and the ended ones whose end the plane does not know yet.
+// Orders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
 func (j *Journal) Orders() map[Name]Entry {
 	j.mu.Lock()
 	defer j.mu.Unlock()

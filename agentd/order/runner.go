@@ -17,14 +17,13 @@ import (
 
 const (
 	maxRunning = 4
-	// maxClaims limits the claims after one check, in case the plane keeps sending orders that do not
-	// start.
+	// maxClaims limits the number of claims after one check, in case the plane keeps sending orders that do
+	// not start.
 	maxClaims = 64
-	// lookEvery is the time between two looks at the sessions of running orders.
+	// lookEvery is the interval at which the runner polls the sessions of running orders.
 	lookEvery = time.Second
-	// lostAfter is how long agentd waits after its own start before a missing session counts as lost. If
-	// the previous agentd crashed while it created the session, the session can still appear after the
-	// start of the new agentd.
+	// lostAfter is how long a newly started agentd waits before it treats a missing session as lost. If the
+	// previous agentd crashed while creating the session, the session may still appear.
 	lostAfter = 15 * time.Second
 	// The plane chooses when the machine claims orders again, within these limits. maxAskAfter also
 	// limits the time between two renewals of a claim.
@@ -52,18 +51,18 @@ func rejected(err error) bool {
 
 // Sessions runs orders as sessions.
 type Sessions interface {
-	// Start creates the session. It calls begin() when everything is prepared, and creates the session
-	// only if begin() returns nil. The error wraps ErrUnclear if the session possibly exists. After any
-	// other error, the session does not exist and never will.
+	// Start creates the session. It calls begin() when everything is prepared, and creates the session only
+	// if begin() returns nil. The error wraps ErrUnclear if the session may exist. After any other error,
+	// the session does not exist and never will.
 	Start(ctx context.Context, o *wire.Order, session string, begin func() error) error
 	// Look returns the state of a session: wire.SessionRunning, SessionExited with the exit code,
 	// SessionGone or SessionUnclear.
 	Look(session string) (state string, exit int)
-	// Idle reports whether no session runs or starts.
+	// Idle reports whether no session is running or starting.
 	Idle() bool
 }
 
-// ErrUnclear means that a session possibly exists.
+// ErrUnclear means that the session may or may not have been created.
 var ErrUnclear = errors.New("cannot tell whether the session exists")
 
 // Runner claims orders, starts them and reports how they ended.
@@ -77,7 +76,7 @@ type Runner struct {
 	Sessions Sessions
 	Dial     func() (Plane, error)
 	// Holds returns the code of a blocker that prevents orders from starting, or "" if orders can start.
-	// While the machine's clock is possibly wrong, Holds must return a code.
+	// While the machine's clock may be wrong, Holds must return a code.
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
@@ -89,12 +88,12 @@ type Runner struct {
 	spawn  func(func()) // runs a function in the background
 
 	// Checked sets these two fields. They are not guarded by mu, because mu is held during writes to the
-	// journal, and Checked must not wait for them.
+	// journal, and Checked must not wait for the disk.
 	reached   atomic.Bool // the plane has accepted a check since the last failed request
-	announced atomic.Bool // an order for this machine possibly waits at the plane
+	announced atomic.Bool // the plane may have an order for this machine
 
 	mu       sync.Mutex
-	askAt    time.Time          // when to ask for orders even if the plane has announced none; zero: at once
+	askAt    time.Time          // when to ask for orders without an announcement; the zero value means now
 	starting map[Name]start     // claimed orders that are not in the journal yet
 	answers  []answer           // reports about orders that did not start
 	renewAt  map[Name]time.Time // when to renew the claims of running orders
@@ -126,8 +125,8 @@ func (r *Runner) init() {
 	})
 }
 
-// Checked must be called after every accepted check. The parameter announced is
-// wire.CheckAnswer.OrdersWaiting. Checked does not wait for anything (R17).
+// Checked must be called after every accepted check. `announced` is the value of
+// wire.CheckAnswer.OrdersWaiting. Checked never blocks (R17).
 func (r *Runner) Checked(announced bool) {
 	r.init()
 	if announced {
@@ -147,8 +146,8 @@ func (r *Runner) poke() {
 	}
 }
 
-// Run claims, starts and reports orders until the context ends. Before it returns, it waits for the
-// orders that are being started. Orders that already run continue after Run has returned.
+// Run claims, starts and reports orders until the context ends. Before it returns, it waits for the orders
+// that are being started. Orders that are already running continue after Run has returned.
 func (r *Runner) Run(ctx context.Context) {
 	r.init()
 	defer r.starts.Wait()
@@ -165,7 +164,7 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// step does everything that is due. It reports whether an order runs.
+// step does everything that is due. It reports whether any order is running.
 func (r *Runner) step(ctx context.Context) (running bool) {
 	running = r.look()
 	if !r.due() {
@@ -181,7 +180,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	}
 	if err != nil {
 		r.reached.Store(false)
-		r.announced.Store(true) // the lost answer possibly contained an order
+		r.announced.Store(true) // the lost answer may have contained an order
 	}
 	r.warn("cannot exchange orders with the plane; trying again after the next check", err)
 	return running
@@ -211,7 +210,7 @@ func (r *Runner) warn(what string, err error) {
 var errTooMany = fmt.Errorf("the plane sent %d orders at once that do not start", maxClaims)
 
 // exchange reports what has changed, and claims orders until there is none that can start. Reports come
-// first, because the plane hands out an order again if it does not know what became of it.
+// first, because the plane hands out an order again unless it has heard what happened to that order.
 func (r *Runner) exchange(ctx context.Context, p Plane) error {
 	for range maxClaims {
 		if err := r.report(ctx, p); err != nil {
@@ -227,8 +226,8 @@ func (r *Runner) exchange(ctx context.Context, p Plane) error {
 	return errTooMany
 }
 
-// look finds out which orders have ended, and records their ends in the journal. It reports whether an
-// order still runs.
+// look finds out which orders have ended, and records their results in the journal. It reports whether any
+// order is still running.
 func (r *Runner) look() (running bool) {
 	for n, e := range r.orders() {
 		if e.State != wire.OrderRunning {
@@ -248,8 +247,8 @@ func (r *Runner) look() (running bool) {
 	return running
 }
 
-// orders returns the orders that run, and the ended ones whose end the plane does not know yet. It
-// leaves out the orders that are being started, because it is not certain that they will start.
+// orders returns the running orders, and the finished orders whose result the plane has not confirmed yet.
+// It leaves out the orders that are being started, because their start can still fail.
 func (r *Runner) orders() map[Name]Entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -266,7 +265,7 @@ func (r *Runner) end(n Name, state string, exit *int) {
 	r.mu.Lock()
 	delete(r.renewAt, n)
 	r.mu.Unlock()
-	r.announced.Store(true) // another order possibly waited for the end of this one
+	r.announced.Store(true) // another order may have been waiting for this one to finish
 }
 
 // due reports whether the runner should connect to the plane now: the plane can probably be reached, and
@@ -319,7 +318,7 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 		if e.State == wire.OrderRunning {
 			err = r.reportRunning(ctx, p, n)
 		} else if _, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: e.State, Exit: e.Exit}); err == nil || rejected(err) {
-			r.Journal.Confirm(n, true) // if the write fails and agentd restarts, it reports the end again
+			r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
 			err = nil
 		}
 		if err != nil {
@@ -344,7 +343,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	} else {
 		lease, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
 	}
-	after := maxAskAfter // for the case that the plane does not know the order, or regards it as ended
+	after := maxAskAfter // used if the plane does not know the order or considers it finished
 	if err == nil && lease.LeaseS > 0 {
 		after = within(lease.LeaseS/3, lookEvery, maxAskAfter)
 	} else if err != nil && !rejected(err) {

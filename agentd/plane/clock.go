@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// ClockError means that the server presented the plane's certificate, but by this machine's clock
-// the certificate has expired or is not valid yet. It says nothing about the machine's credential
-// (R22, R27).
+// ClockError means that the server presented the plane's certificate, but by this machine's clock the
+// certificate has expired or is not valid yet. This error says nothing about the machine's credential (R22,
+// R27).
 type ClockError struct {
 	// Off is the minimum error of this machine's clock: the time between now and the certificate's
 	// period of validity. It is positive if the clock is ahead.

@@ -11,10 +11,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// uploadTimeout limits the time of an upload, which must also succeed over a slow connection.
+// uploadTimeout is the timeout for a log upload. It is long enough for a slow connection.
 const uploadTimeout = 2 * time.Minute
 
-// UploadLog answers a request for the log. packed and truncated are the results of logtext.Pack.
+// UploadLog sends the log that the plane has requested. `packed` and `truncated` are the results of
+// logtext.Pack.
 func (c *Client) UploadLog(ctx context.Context, cred credential.Credential, request time.Time, packed []byte, truncated bool) error {
 	q := url.Values{"request": {request.UTC().Format(time.RFC3339Nano)}, "truncated": {strconv.FormatBool(truncated)}}
 	var receipt wire.LogReceipt

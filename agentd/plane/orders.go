@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// claimTimeout limits the time of a request for an order. The answer contains the order, so it can be
-// much longer than other answers, and must also arrive over a slow connection.
+// claimTimeout is the timeout for claiming an order. It is generous, because the answer contains the whole
+// order and the connection may be slow.
 const claimTimeout = 5 * time.Minute
 
 // Orders sends a machine's requests about its orders. Each request presents Credential.
@@ -26,7 +26,7 @@ func (o Orders) ClaimOrder(ctx context.Context, c wire.OrderClaim) (*wire.OrderO
 	return &offer, o.send(ctx, wire.PathOrderClaim, "", c, &offer)
 }
 
-// RenewOrder tells the plane that an order still runs.
+// RenewOrder tells the plane that an order is still running.
 func (o Orders) RenewOrder(ctx context.Context, id string) (*wire.OrderLease, error) {
 	var lease wire.OrderLease
 	return &lease, o.send(ctx, wire.PathOrderRenew, id, nil, &lease)

@@ -2,9 +2,8 @@
 // each with deadlines for connecting, writing and reading the answer (R17). The client trusts only
 // the roots that it was given, follows no redirects and limits the size of an answer.
 //
-// It translates every answer into one of the refusal codes (R22). An answer whose HTTP status and
-// content do not match one of these codes says nothing about the credential, because it can come
-// from a captive portal.
+// The client maps error answers to refusal codes (R22). An answer whose HTTP status and content do not
+// match one of these codes says nothing about the credential, because it can come from a captive portal.
 //
 // The package knows nothing about files and schedules, and does not react to refusals.
 package plane
@@ -67,9 +66,9 @@ func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Cli
 	return c, nil
 }
 
-// NewMutual returns a client for the listener at url, which requires a client certificate. Each
-// handshake presents the certificate that source() returns. A connection that was opened with
-// another certificate is not used again.
+// NewMutual returns a client that authenticates with a client certificate to the listener at url. Each
+// handshake presents the certificate that source() returns. A connection that was opened with another
+// certificate is not used again.
 func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
 	tr, err := transport(p, via)
 	if err != nil {
@@ -154,13 +153,13 @@ type Refusal struct {
 	// credential.
 	Code       string
 	Status     int
-	Machine    string // with CodeRevoked: the ID of the machine that was deleted
+	Machine    string // the ID of the deleted machine, if Code is CodeRevoked
 	RetryAfter time.Duration
 	Message    string
 	// Want is set if the request named a version of a material that the plane does not distribute.
 	// It contains the version that the plane does distribute, for each kind of material.
 	Want      map[string]int64
-	none      bool // the plane does not have what the request names: a version of a material, or an order
+	none      bool // the requested material version or order does not exist on the plane
 	malformed bool // the plane cannot read the request
 }
 
@@ -298,8 +297,8 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	if c.gate != "" {
 		req.Header.Set(wire.HeaderGate, c.gate)
 	}
-	// Every request can be repeated safely. This header tells net/http that it is allowed to retry
-	// the request if a kept connection turns out to be closed. net/http does not send the header.
+	// Every request can be repeated safely. This header tells net/http that it is allowed to retry the
+	// request if a reused connection turns out to be closed. net/http does not send the header.
 	req.Header["X-Idempotency-Key"] = nil
 	client, limit := *c.http, wire.MaxAnswer
 	switch route, _, _ := strings.Cut(path, "?"); route {
@@ -333,8 +332,8 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	return refusal(resp.StatusCode, resp.Header, b)
 }
 
-// refusal returns the Refusal for an answer with an error status. It accepts an error code only
-// with the HTTP status that belongs to the code.
+// refusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP
+// status matches that code.
 func refusal(status int, header http.Header, body []byte) *Refusal {
 	r := &Refusal{Status: status, Message: "the plane answered with status " + strconv.Itoa(status)}
 	r.RetryAfter = retryafter.Of(header, maxRetryAfter)
@@ -373,8 +372,8 @@ func (e *networkError) Unwrap() error { return e.cause }
 // maxErrorText limits the text of a network error, in characters.
 const maxErrorText = 300
 
-// failed returns a network error. The text can come from an unknown server, for example the status
-// line of a proxy. failed therefore removes control characters and cuts off a long text.
+// failed returns a network error. The text can come from an unknown server, for example the status line of
+// a proxy. Control characters are therefore removed, and a long text is truncated.
 func failed(text string, cause error) *networkError {
 	n := 0
 	text = strings.Map(func(c rune) rune {

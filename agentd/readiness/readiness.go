@@ -3,9 +3,8 @@
 // detects, and keeps them in memory. The check loop therefore never waits for a
 // probe (R17).
 //
-// Until every probe has had a result, the readiness is unknown, which is not the same as "no
-// blockers" (R15). If a probe fails, its last result is kept. If agentd-probes fails, all last
-// results are kept.
+// Until every probe has returned a result, the readiness is unknown, which is not the same as "no blockers"
+// (R15). If a probe fails, its last result is kept. If agentd-probes fails, all last results are kept.
 package readiness
 
 import (
@@ -34,7 +33,8 @@ import (
 const (
 	// Every is the time between two runs of the probes.
 	Every = 5 * time.Minute
-	// firstRetry replaces Every after a probe has found a blocker. The time then doubles up to Every.
+	// firstRetry is the delay before the next run once a probe has found a blocker. The delay doubles after
+	// each run until it reaches Every.
 	firstRetry = 15 * time.Second
 	// numbersFor is how long scheduled runs keep the old findings if the new ones differ only in
 	// numbers, such as free bytes. Otherwise, an idle machine with a warning would send a changed check
@@ -49,12 +49,11 @@ type Keeper struct {
 	Program string // the path of agentd-probes
 	Data    string
 	Env     []string
-	// Own returns the blockers that agentd itself detects. It is allowed to use the disk.
+	// Own returns the blockers that agentd itself detects. It may access the disk.
 	Own func() []wire.Blocker
 	// Facts is called before each run of the probes, and writes the file that they read.
 	Facts func()
-	// Changed is called when blockers appeared or disappeared, or changed their
-	// severity.
+	// Changed is called when a blocker appears, disappears or changes its severity.
 	Changed func()
 	Log     hclog.Logger
 
@@ -64,7 +63,7 @@ type Keeper struct {
 	numbersAt time.Time // when byProbe was last replaced; only the goroutine of Run uses it
 
 	mu       sync.Mutex
-	probed   bool // every probe has had a result
+	probed   bool // every probe has returned a result at least once
 	told     bool // Changed has been called since the probes first ran
 	byProbe  map[string][]wire.Blocker
 	own      []wire.Blocker
@@ -108,7 +107,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			continue
 		case <-k.soon:
 		case done = <-k.ask:
-			retry = firstRetry // a person is probably working on the remedy
+			retry = firstRetry // someone is probably fixing the problem right now
 		}
 		k.numbersAt = time.Time{}
 	}
@@ -127,7 +126,7 @@ func (k *Keeper) blocked() bool {
 	return !k.probed
 }
 
-// sameButForNumbers reports whether two blockers differ at most in the numbers of their details.
+// sameButForNumbers reports whether two blockers differ at most in the numbers in their Detail texts.
 func sameButForNumbers(a, b wire.Blocker) bool {
 	return a.Code == b.Code && a.Severity == b.Severity && a.Remedy == b.Remedy &&
 		slices.Equal(strings.FieldsFunc(a.Detail, unicode.IsDigit), strings.FieldsFunc(b.Detail, unicode.IsDigit))
@@ -249,7 +248,7 @@ func (k *Keeper) settle() {
 		// The texts can contain numbers that change all the time, so they are not compared.
 		same = blockers[i].Code == k.blockers[i].Code && blockers[i].Severity == k.blockers[i].Severity
 	}
-	first := k.probed && !k.told // the change from "unknown" to "no blockers" counts too
+	first := k.probed && !k.told // going from "unknown" to "no blockers" is also a change
 	k.told = k.probed
 	k.blockers = blockers
 	k.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 type children struct {
 	mu   sync.Mutex
 	pids map[int]struct{}
-	wake chan struct{} // signals that a PID was added; its process has possibly ended already
+	wake chan struct{} // signals that a PID was added; its process may have exited already
 }
 
 func (c *children) init() {

@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// dial connects to a session host and sends the Hello frame. If the session host's socket
-// was deleted, dial asks it to create the socket again. If the session host is about to
-// exit, dial waits, so that the caller finds it either alive or gone.
+// dial connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
+// asks the host to create the socket again. If the session host is about to exit, dial waits, so that the
+// caller finds it either alive or gone.
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -132,7 +132,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	return fmt.Errorf("%w: %s", ErrBadSignal, e.Message)
 }
 
-// HostConn is a connection to a session host on which no request was sent yet.
+// HostConn is a connection to a session host on which no request has been sent yet.
 type HostConn struct {
 	net.Conn
 	acceptsHandover bool // the session host supports frame.Take
@@ -159,8 +159,8 @@ func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	var n int
 	var sent error
 	err = raw.Control(func(fd uintptr) { n, _, sent = to.WriteMsgUnix(message, syscall.UnixRights(int(fd)), nil) })
-	// Write only the missing part of the message. If the whole message was sent, the session host
-	// has possibly closed the connection already, and another write would fail.
+	// Write only the missing part of the message. If the whole message was sent, the session host may have
+	// closed the connection already, and another write would fail.
 	if err = errors.Join(err, sent); err == nil && n < len(message) {
 		_, err = to.Write(message[n:])
 	}
@@ -198,7 +198,7 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	return nil, fmt.Errorf("cannot reach session host: %w", err)
 }
 
-// Replay serves one client of a session whose session host is gone.
+// Replay sends a client the stored output of a session after its session host has exited.
 func (m *Manager) Replay(nc net.Conn, r *frame.Reader, id string) error {
 	return shim.Replay(nc, r, id, m.dirOf(id))
 }

@@ -94,11 +94,11 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if m.inReserve(cfg.Dir) {
 		cfg.Limit = min(cfg.Limit, reserveLimit)
 	}
-	// If the client disconnects, the start continues. The client can ask for the same ID again, and
-	// an aborted start would count as a failure of this machine.
+	// If the client disconnects, the start continues. The client can ask for the same ID again, and an
+	// aborted start would mark this machine as unusable.
 	if err := m.spawn(context.WithoutCancel(ctx), cfg); err != nil {
 		if !m.removeFailed(cfg.Dir) {
-			return "", ErrUnclear // the session possibly exists; the client can ask again with the same ID
+			return "", ErrUnclear // the session may exist; the client can ask again with the same ID
 		}
 		return "", err
 	}
@@ -153,8 +153,8 @@ func (m *Manager) removeFailed(dir string) bool {
 	return true
 }
 
-// exists reports whether the session already exists. This is the case if the client did not receive
-// the response and repeats its request. exists waits while the session is starting.
+// exists reports whether the session already exists. This is the case if the client did not receive the
+// response and repeats its request. If the session is still starting, the call waits for it.
 func (m *Manager) exists(ctx context.Context, id string) (bool, error) {
 	if !wire.IsSessionID(id) {
 		return false, &RequestError{"malformed session ID"}

@@ -19,8 +19,8 @@ import (
 // directory. A session never moves. The reserve is usually in memory, so its sessions keep less
 // output.
 const (
-	reserveLimit = 4 << 20  // the output of one session in the reserve, in bytes
-	reserveBytes = 16 << 20 // all ended sessions in the reserve
+	reserveLimit = 4 << 20  // the maximum output that one session keeps in the reserve, in bytes
+	reserveBytes = 16 << 20 // the maximum total size of the ended sessions in the reserve
 
 	// A session needs this many free bytes and inodes to start and to record its end.
 	neededBytes  = 256 << 10
@@ -29,10 +29,10 @@ const (
 
 func (m *Manager) reserveDir() string { return filepath.Join(m.Run, "reserve") }
 
-// usesReserve reports whether any session can be in the reserve.
+// usesReserve reports whether the reserve may contain sessions.
 func (m *Manager) usesReserve() bool {
 	m.findReserve.Do(func() {
-		if installation.CheckPrivate(m.reserveDir()) == nil { // below /tmp, another account can have created it
+		if installation.CheckPrivate(m.reserveDir()) == nil { // under /tmp, another account could have created it
 			m.hasReserve.Store(true)
 		}
 	})
@@ -89,7 +89,7 @@ func (m *Manager) makeDir(id string, record []byte) (string, error) {
 			return dir, nil
 		}
 	}
-	dir, err := makeDirIn(m.Dir, id, record) // the last blocks, or those that are reserved for root, can be enough
+	dir, err := makeDirIn(m.Dir, id, record) // the remaining space, or root's reserved blocks, may still be enough
 	if err != nil {
 		return "", fmt.Errorf("cannot create session directory: %w", err)
 	}

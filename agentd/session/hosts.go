@@ -69,10 +69,10 @@ func (h *sessionHost) waitIdle() bool {
 
 func (h *sessionHost) close() error { return errors.Join(h.in.Close(), h.ready.Close()) }
 
-// Commands often come in bursts, and a short command spends most of its time on the start of a
-// process. After a session has ended, agentd therefore keeps its session host for the next session.
-// It keeps at most maxSpares idle session hosts. They are ended when no session was started for the
-// time spareFor. If no session host is idle, Prepare starts one in advance.
+// Commands often come in bursts, and a short command spends most of its time on process startup. After a
+// session has ended, agentd therefore keeps its session host for the next session. It keeps at most
+// maxSpares idle session hosts. They exit once no session has started or ended for the duration spareFor.
+// If no session host is idle, Prepare starts one in advance.
 const (
 	spareFor  = time.Minute
 	maxSpares = 4
@@ -158,8 +158,7 @@ func (s *spares) track(h *sessionHost, ended func()) {
 	})
 }
 
-// postponeExpiry restarts the time after which idle session hosts are ended. The caller
-// holds the mutex.
+// postponeExpiry restarts the timer that shuts down idle session hosts. The caller holds the mutex.
 func (s *spares) postponeExpiry() {
 	if s.expiry == nil {
 		s.expiry = time.AfterFunc(spareFor, s.closeFree)

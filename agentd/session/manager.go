@@ -5,9 +5,9 @@
 // The state of a session is in its directory: the files record, lock and exit, and the spool.
 // agentd keeps nothing in memory that would be lost when it exits (R34).
 //
-// A session host is in one of three states. It is alive if its lock is held, and gone if the lock
-// is free. Any other error means "cannot tell". agentd reuses or deletes what belongs to a session
-// only if its session host is gone. A PID alone proves nothing, because PIDs are reused.
+// A session host is in one of three states. It is alive if its lock is held, and gone if the lock is free.
+// Any other error means "cannot tell". agentd reuses or deletes a session's files only if the session host
+// is gone. A PID alone proves nothing, because PIDs are reused.
 //
 // The package knows nothing about HTTP, API tokens or the plane.
 package session
@@ -71,12 +71,12 @@ type Manager struct {
 	failed     atomic.Pointer[failure] // set if the last start failed
 	shimSeen   shimCheck
 	spares     spares
-	maybeAlive map[string]struct{} // the IDs of the sessions that are possibly still running
+	maybeAlive map[string]struct{} // the IDs of the sessions that may still be running
 	foundOpen  bool                // maybeAlive includes the sessions that existed before this process started
 	alone      *alone              // the session that must run alone, or nil
 	children   children
 	limits     login.Limits
-	exited     atomic.Pointer[map[string]*exited] // the ended sessions of the last List, by ID; the map is never changed
+	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
 
 	findReserve sync.Once
 	hasReserve  atomic.Bool // see usesReserve
@@ -169,7 +169,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	return s
 }
 
-// Running returns the number of sessions whose session host is alive or possibly alive.
+// Running returns the number of sessions whose session host is or may be alive.
 func (m *Manager) Running() int { return m.countRunning(nil) }
 
 // countRunning is like Running, but does not count the sessions whose IDs are in `starting`. A

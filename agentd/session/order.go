@@ -10,20 +10,20 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Order contains what the session of an order needs in addition to a wire.SessionRequest.
+// Order holds the extra settings, beyond wire.SessionRequest, for a session that runs an order.
 type Order struct {
 	ID      string
-	Input   []byte        // the command's standard input; wire.SessionRequest.Stdin must be true if there is any
-	Timeout time.Duration // the longest time that the command runs; 0: no limit
+	Input   []byte        // the command's standard input; requires wire.SessionRequest.Stdin
+	Timeout time.Duration // the command's time limit, or 0 for no limit
 	// Alone means that no other session is allowed to run at the same time.
 	Alone bool
-	// Begin is called directly before the session is created. If it returns an error, the session is
-	// not created.
+	// Begin is called just before the session is created. If it returns an error, the session is not
+	// created.
 	Begin func() error
 }
 
-// AloneError means that a session cannot start now, because an order must run alone. That is either the
-// order of the new session, or one that already runs.
+// AloneError means that a session cannot start now, because an order must run alone. Either the new session
+// belongs to that order, or that order is already running.
 type AloneError struct {
 	Order string // the order that must run alone
 }
@@ -35,8 +35,8 @@ func (e *AloneError) Error() string {
 // alone identifies a session that must run alone, and its order.
 type alone struct{ session, order string }
 
-// CreateForOrder is like Create, but starts the session of an order. If the order must run alone and
-// other sessions run, it returns an AloneError.
+// CreateForOrder is like Create, but starts the session of an order. If the order must run alone and other
+// sessions are running, it returns an AloneError.
 func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o Order) error {
 	_, err := m.create(ctx, req, o)
 	return err
@@ -71,8 +71,8 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	return nil
 }
 
-// findAlone sets m.alone if the session `id` is possibly still running and must run alone. It is called
-// for the sessions that existed before this process started. The caller holds the mutex.
+// findAlone sets m.alone if the session `id` must run alone and may still be running. It is called for the
+// sessions that existed before this process started. The caller holds the mutex.
 func (m *Manager) findAlone(id string) {
 	if shim.StateOf(m.dirOf(id)) == shim.Gone {
 		return
@@ -82,7 +82,7 @@ func (m *Manager) findAlone(id string) {
 	}
 }
 
-// Idle reports whether no session runs or starts.
+// Idle reports whether no session is running or starting.
 func (m *Manager) Idle() bool {
 	m.mu.Lock()
 	starting := len(m.starting)

@@ -16,9 +16,9 @@ import (
 // Ended sessions are allowed to use 1/keepShare of the space that would be free without them.
 const keepShare = 4
 
-// Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met.
-// The size limit is lower if the file system is nearly full. Sessions whose session host is alive
-// or possibly alive are never deleted.
+// Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met. The
+// size limit is lower if the file system is nearly full. A session is never deleted while its session host
+// may be alive.
 func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
 
 // freeBytes returns how many bytes the account can still write, or -1 if that is unknown.
@@ -40,9 +40,9 @@ func sizeLimit(taken, free, most int64) int64 {
 	return min(most, (free+taken)/keepShare)
 }
 
-// A client of a session that has just ended can still reconnect. Such a session is kept for longer
-// than clients try to reconnect, even if many other sessions end in that time. The limits below
-// apply to these sessions. They are higher than the limits for older sessions.
+// A client may still reconnect to a session that has just ended. Such "fresh" sessions are therefore kept
+// until clients have given up reconnecting, even if many other sessions end in the meantime. They have
+// their own, higher limits.
 const (
 	freshAge   = 5 * time.Minute
 	keepFresh  = 10 * keepEnded
@@ -100,8 +100,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	}
 }
 
-// sweepFailed removes directories of sessions that failed to start, if agentd crashed before
-// it could remove them.
+// sweepFailed removes the directories of failed starts that a crashed agentd left behind.
 func (m *Manager) sweepFailed() {
 	left, err := filepath.Glob(filepath.Join(m.Dir, "s_*"+failedSuffix))
 	if err != nil {
@@ -127,9 +126,9 @@ func usage(dir string) (n int64) {
 	return n
 }
 
-// sweepGap is the minimum time between two sweeps, because a sweep reads every session. If less
-// than lowSpace is free, the minimum is urgentGap, because a command is possibly waiting for the
-// space that old output uses.
+// sweepGap is the minimum time between two sweeps, because a sweep reads every session. If less than
+// lowSpace is free, the minimum is urgentGap, because a command may be waiting for the space that old
+// output uses.
 const (
 	sweepGap  = 10 * time.Second
 	urgentGap = time.Second

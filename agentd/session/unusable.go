@@ -25,9 +25,9 @@ type shimCheck struct {
 	mtime time.Time
 }
 
-// failureExpiry is how long a failed start marks the machine as unusable. After that, agentd
-// reports the machine as usable again, because the cause, such as a lack of memory, is possibly
-// gone. agentd could not detect this otherwise, because a blocked machine gets no work.
+// failureExpiry is how long a failed start marks the machine as unusable. After that, agentd reports the
+// machine as usable again, because the cause, such as a lack of memory, may be gone. agentd could not
+// detect this otherwise, because a blocked machine gets no work.
 const failureExpiry = 2 * time.Minute
 
 // Unusable returns the blocker session_unusable if this machine cannot start a session, and

@@ -18,8 +18,8 @@ func (m *Manager) WorkspaceOf(id string) (string, error) {
 	return r.Workspace, nil
 }
 
-// RunningIn returns the number of running sessions for each workspace. A session counts as running
-// unless it is certain that it has ended.
+// RunningIn returns the number of running sessions for each workspace. A session is considered running
+// unless it is known to have ended.
 func (m *Manager) RunningIn() (map[string]int, error) { return m.countByWorkspace(false) }
 
 // HeldIn returns the number of sessions that still use a workspace: the running sessions, and the
@@ -29,9 +29,9 @@ func (m *Manager) HeldIn(workspace string) (int, error) {
 	return n[workspace], err
 }
 
-// countByWorkspace counts the running sessions of each workspace. If sending is true, it also
-// counts sessions that have ended but whose session host is alive. If a record cannot be read, its
-// session can belong to any workspace, so countByWorkspace returns an error.
+// countByWorkspace counts the running sessions of each workspace. If `sending` is true, it also counts
+// sessions that have ended but whose session host is alive. If a record cannot be read, its session could
+// belong to any workspace, so countByWorkspace returns an error.
 func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 	ids, err := m.ids()
 	if err != nil {

@@ -30,8 +30,8 @@ func newBatch(slots int) *batch {
 	return b
 }
 
-// read reads output from f. If there is none, read waits for output, or returns an error at once if
-// the parameter now is true. It returns the slots in use, which are valid until the next call.
+// read reads output from f. If no output is available, it waits, unless `now` is true, in which case it
+// fails at once. It returns the slots in use, which are valid until the next call.
 func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	raw, err := f.SyscallConn()
 	if err != nil {

@@ -20,9 +20,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// After the command has ended, processes that it started can still hold its output open. The
-// session host reads their output until they have written nothing for the time idleAfterExit, but
-// no longer than maxAfterExit.
+// After the command has ended, processes that it started can still hold its output open. The session host
+// reads their output until they have been silent for idleAfterExit, but no longer than maxAfterExit.
 const (
 	idleAfterExit = time.Second
 	maxAfterExit  = 10 * time.Second
@@ -117,8 +116,8 @@ func start(c *Config) (*command, error) {
 	return out, nil
 }
 
-// pollable returns the terminal as a non-blocking file, and closes tty. Closing a non-blocking file
-// ends its pending reads and writes. With the original file they could block forever, because a
+// pollable returns the terminal as a non-blocking file, and closes tty. Closing a non-blocking file ends
+// its pending reads and writes. With the original file those calls could block forever, because a
 // background job can keep the terminal open after the command has ended.
 func pollable(tty *os.File) (*os.File, error) {
 	defer tty.Close()
@@ -225,7 +224,7 @@ func (c *command) wait() wire.SessionExit {
 
 var errEnded = errors.New("the command has ended")
 
-// signal sends a signal to the command's process group. The prefix SIG of the name is optional.
+// signal sends a signal to the command's process group. The "SIG" prefix in the name is optional.
 func (c *command) signal(name string) error {
 	num := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
 	if num == 0 {
@@ -236,8 +235,8 @@ func (c *command) signal(name string) error {
 	if c.reaped {
 		return errEnded
 	}
-	// The command leads its own process group. Right after the start, this group possibly does not
-	// exist yet. In that case, the signal goes only to the command itself.
+	// The command leads its own process group. Right after the start, this group may not exist yet. In that
+	// case, the signal goes only to the command itself.
 	err := unix.Kill(-c.cmd.Process.Pid, num)
 	if errors.Is(err, unix.ESRCH) {
 		err = unix.Kill(c.cmd.Process.Pid, num)

@@ -41,7 +41,7 @@ type Config struct {
 	Limits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
 
 	Input    []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
-	TimeoutS float64 `json:"timeout_s,omitempty"` // the longest time that the command runs; 0: no limit
+	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
 }
 
 // byteStrings is a list of strings that are not always valid UTF-8. JSON strings hold only UTF-8,
@@ -71,8 +71,8 @@ func (w *byteStrings) UnmarshalJSON(b []byte) error {
 // errNoSession means that agentd has exited or has no more sessions for this process.
 var errNoSession = errors.New("no session")
 
-// readConfig reads one line. If the input ends within a line, agentd exited while it wrote.
-// No session has started then, so readConfig returns errNoSession.
+// readConfig reads one line. If the input ends in the middle of a line, agentd exited while writing it. No
+// session has started then, so readConfig returns errNoSession.
 func readConfig(r *bufio.Reader) (*Config, error) {
 	var b []byte
 	for {

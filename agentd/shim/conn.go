@@ -37,7 +37,7 @@ type conn struct {
 	mu        sync.Mutex
 	out       []byte // control frames to be sent
 	taken     int64  // how much of this client's input the command has read, in bytes
-	announced int64  // the value of `taken` that the client was told last
+	announced int64  // the last value of `taken` that was sent to the client
 	failure   *frame.ErrorDetail
 }
 
@@ -128,10 +128,9 @@ func (c *conn) refuse(code string, err error) {
 
 var errTooManyClients = fmt.Errorf("too many clients on this session (limit %d)", maxClients)
 
-// attach registers c as the connection of the client a.Client, and closes the previous connection
-// of this client. The previous connection is possibly dead, which the session host does not notice
-// at once. A dead connection would delay the output until a timeout. The client gets the output
-// from the offset `from` on.
+// attach registers c as the connection of the client a.Client, and closes the previous connection of this
+// client. That connection may have died unnoticed, and would then hold up the output until it timed out.
+// The client receives the output starting at the offset `from`.
 func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	s := c.s
 	s.mu.Lock()
@@ -257,11 +256,11 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// starter is the client that must not miss any output (R34). This is the first client that
-// attaches. After it disconnects, the spool keeps its unacknowledged output for the time
-// reconnectWindow, even if other clients have acknowledged more. If another client attaches at that
-// position in the meantime, it becomes the starter. A client that will not return acknowledges the
-// largest possible offset before it disconnects.
+// starter is the client that must not miss any output (R34). This is the first client that attaches. After
+// it disconnects, the spool keeps its unacknowledged output until reconnectWindow has passed, even if other
+// clients have acknowledged more. If another client attaches at or after the starter's offset in the
+// meantime, that client becomes the starter. A client that will not return acknowledges the largest
+// possible offset before it disconnects.
 type starter struct {
 	known bool
 	name  string
@@ -274,8 +273,8 @@ func (s *starter) setClient(name string) {
 	s.known, s.name = true, name
 }
 
-// startTimer calls expired() if the client does not reconnect within reconnectWindow. If the
-// command waits for the client's acknowledgement, expired() lets it continue.
+// startTimer calls expired() if the client does not reconnect within reconnectWindow. If the command is
+// waiting for the client's acknowledgement, expired() lets it continue.
 func (s *starter) startTimer(acked int64, expired func()) {
 	s.stopTimer()
 	s.acked, s.timer = acked, time.AfterFunc(reconnectWindow, expired)

@@ -17,10 +17,10 @@ import (
 // outbox.next is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
-// deliverTimeout is the longest time that the command waits after each record of output until its
-// clients have accepted the record. It is one limit for all clients together. Clients that keep up
-// therefore get all output from memory. If a client exceeds the limit, the command does not wait
-// for that client during lagPause. Slow connections therefore barely delay the command.
+// deliverTimeout is how long the command may be held up while clients accept one record of output. All
+// clients share this timeout. Clients that keep up therefore get all output from memory. If a client
+// exceeds the limit, the command stops waiting for that client until lagPause has passed. Slow connections
+// therefore barely delay the command.
 const (
 	deliverTimeout = 20 * time.Millisecond
 	lagPause       = time.Second
@@ -75,8 +75,8 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 	return nil
 }
 
-// deliver sends `framed` to all clients. `framed` contains output that is already in the spool and
-// ends there at the position `end`.
+// deliver sends `framed` to all clients. This output is already in the spool, and `end` is the spool
+// position just after it.
 func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
 	var few [4]*conn
 	clients := few[:0]
@@ -102,10 +102,10 @@ func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
 }
 
 // deliver sends `framed`, which contains the output from offset `at` to `end`, to a client that has
-// received all earlier output. The client must accept at least one record before the deadline
-// `until`. Whenever it has done so, it gets a new deadline for the rest. If the client is too slow,
-// or has not received all earlier output, deliver wakes send(), which reads the output from the
-// spool. deliver returns the deadline for the next client.
+// received all earlier output. The client must accept at least one record before the deadline `until`. Each
+// time it does, the deadline is extended. If the client is too slow, or has not received all earlier
+// output, deliver wakes send(), which reads the output from the spool. deliver returns the deadline for the
+// next client.
 func (c *conn) deliver(framed []byte, at int64, end spool.Position, until time.Time) time.Time {
 	o := &c.outbox
 	select {
@@ -178,9 +178,8 @@ func (c *conn) send() {
 	}
 }
 
-// catchUp sends data that the client has not received yet, in at most one write. It returns
-// again=true if there is possibly more to send, and over=true if nothing more will follow. The
-// caller holds the outbox lock.
+// catchUp sends data that the client has not received yet, in at most one write. It returns again=true if
+// there may be more to send, and over=true if nothing more will follow. The caller holds the outbox lock.
 func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	o := &c.outbox
 	b, failure := c.takeControl(append((*buf)[:0], o.unsent...))

@@ -25,8 +25,8 @@ const (
 	StderrFile = "shim.err" // output of a panic in the session host
 )
 
-// PID returns the ID of the process that holds the lock of the session in dir. It is valid
-// only while StateOf returns Alive.
+// PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf
+// returns Alive.
 func PID(dir string) (int, error) {
 	b, err := durable.ReadPrivate(filepath.Join(dir, LockFile), 64)
 	if err != nil {
@@ -59,8 +59,8 @@ func ReadExit(dir string) (*Exit, error) {
 // State tells whether a session host is alive.
 type State int
 
-// Unclear means that the state cannot be determined. agentd is allowed to reuse or delete what
-// belongs to the session only in the state Gone.
+// Unclear means that the state cannot be determined. agentd may reuse or delete a session's files only in
+// the state Gone.
 const (
 	Unclear State = iota
 	Alive

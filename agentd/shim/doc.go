@@ -1,7 +1,6 @@
-// Package shim implements the session host, the process agentd-shim. It starts the command
-// of one session, stores its output on disk, serves clients on its own UNIX socket, and
-// records how the command ended. Because of this process, a session depends neither on
-// agentd nor on the plane or a client (R34).
+// Package shim implements the session host, the process agentd-shim. It starts the command of one session,
+// stores its output on disk, serves clients on its own UNIX socket, and records how the command ended. This
+// process makes a session independent of agentd, the plane and clients (R34).
 //
 // These rules make that safe:
 //

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// maxWriters limits how many writers a session remembers. To make room for a new one, a session
-// forgets a writer if the command has read all of its input and the writer has been disconnected
-// for the time forgetAfter. Clients stop trying to reconnect before that.
+// maxWriters limits how many writers a session remembers. To make room for a new one, a session forgets a
+// writer if the command has read all of its input and the writer has been disconnected for at least
+// forgetAfter. Clients stop trying to reconnect before that.
 const (
 	maxWriters  = 512
 	forgetAfter = reconnectWindow
@@ -76,7 +76,7 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 		w.conn.nc.Close()
 	}
 	w.conn = c
-	c.acknowledge(w.taken) // the client does not know this number if its previous connection broke too early
+	c.acknowledge(w.taken) // the previous connection may have broken before the client received this number
 	return w, w.received, nil
 }
 
@@ -133,7 +133,7 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	if len(data) > 0 {
 		in.queue = append(in.queue, inputItem{from: w, data: append([]byte(nil), data...)})
 	}
-	if eof && !w.ended { // a client that reconnects sends the end again
+	if eof && !w.ended { // a client that reconnects sends EOF again
 		w.ended = true
 		in.queue = append(in.queue, inputItem{from: w, eof: true})
 	}

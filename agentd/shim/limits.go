@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// limitsArg makes agentd-shim set resource limits and then execute a command. The session host cannot
-// set them in its own process: they would apply to the stored output too, and a lower hard limit would
-// stay for the next session.
+// limitsArg makes agentd-shim set resource limits and then execute a command. The session host cannot set
+// the limits on itself: they would also restrict the spool files, and a lowered hard limit could not be
+// raised again for the next session.
 const limitsArg = "--limits"
 
 // withLimits changes cmd so that its program starts with the limits.

@@ -64,9 +64,8 @@ func Main() int {
 	}
 }
 
-// warmUp runs the code that starts a session once, without any effect. This loads the memory pages
-// of that code. Most session hosts are started before their session is requested, so this saves
-// time later.
+// warmUp does a dry run of the session startup code, to page it into memory. Most session hosts are started
+// before their session is requested, so this saves time later.
 func warmUp() {
 	b, _ := json.Marshal(Config{Argv: byteStrings{"x"}, Env: byteStrings{"x"}, PTY: &wire.PTY{}, Dir: "/", Socket: "/", Token: "/"})
 	parseConfig(b)
@@ -83,13 +82,13 @@ func configInput() *os.File {
 	return os.NewFile(0, "sessions")
 }
 
-// catchSignals receives the signals of this process. agentd sends HUP if the file of the socket was
-// removed, and this process then creates the socket again. All other signals have no effect. For
-// example, systemd sends SIGTERM to all processes when the system shuts down. The command then gets
-// its own SIGTERM, and this process must still record how the command ends. The signals are caught
-// and not set to SIG_IGN, because the command would inherit SIG_IGN.
+// catchSignals installs the signal handlers. agentd sends HUP if the socket file was removed, and this
+// process then creates the socket again. All other signals have no effect. For example, systemd sends
+// SIGTERM to all processes when the system shuts down. The command then gets its own SIGTERM, and this
+// process must still record how the command ends. The signals are caught and not set to SIG_IGN, because
+// the command would inherit SIG_IGN.
 //
-// It must be called before the lock is taken, because agentd sends HUP to the process that holds
+// catchSignals must be called before the lock is taken, because agentd sends HUP to the process that holds
 // the lock.
 func catchSignals() (hangups, ignored <-chan os.Signal) {
 	hup, rest := make(chan os.Signal, 1), make(chan os.Signal, 1)

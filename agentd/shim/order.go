@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Only the sessions of orders use this file. Their input does not come from a client, and they can have
-// a time limit. The session host takes care of both, so they also work while agentd does not run.
+// Only the sessions of orders use this file. Their input does not come from a client, and they can have a
+// time limit. The session host takes care of both, so they also work while agentd is not running.
 
 // killAfter is the time between SIGTERM and SIGKILL for a command that has exceeded its time limit.
 const killAfter = 10 * time.Second
@@ -24,9 +24,8 @@ func (in *input) feed(data []byte) {
 	}
 }
 
-// limit sends SIGTERM to the command's process group after the time d, and SIGKILL when killAfter has
-// also passed. Time during which the machine sleeps does not count. The caller must call stop() when the
-// command has ended.
+// limit sends SIGTERM to the command's process group after d, and SIGKILL after d+killAfter. Both timers
+// pause while the machine is suspended. The caller must call stop() when the command has ended.
 func (c *command) limit(d time.Duration) (stop func()) {
 	if d <= 0 {
 		return func() {}
@@ -45,7 +44,7 @@ func (c *command) limit(d time.Duration) (stop func()) {
 }
 
 // killRest kills the remaining processes of a command that exceeded its time limit. The caller holds the
-// mutex, and has not reaped the command yet. Until it is reaped, no other process group can get its ID.
+// mutex, and has not reaped the command yet. This guarantees that the process group ID has not been reused.
 func (c *command) killRest() {
 	if c.overdue {
 		unix.Kill(-c.cmd.Process.Pid, unix.SIGKILL)

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// maxBatch is how many records are read at once from a command that writes much output.
+	// maxBatch is how many records are read at once from a command that writes a lot of output.
 	maxBatch = 8
-	// pipeSize is the size of the pipe from such a command, in bytes. In a pipe of this size, the
-	// command can write more output while a batch is stored and sent.
+	// pipeSize is the pipe size, in bytes, for a command that writes a lot of output. It lets the command
+	// keep writing while a batch is stored and sent.
 	pipeSize = 1 << 20
 	// maxFinalRead is how many bytes are still read from each output after the pumps are told to
 	// stop. It must be larger than a full pipe.
@@ -72,7 +72,7 @@ func (p *pumps) run(i int) {
 			enlargePipe(f, pipeSize)
 		}
 	}
-	f.SetReadDeadline(time.Time{}) // stop() has set a deadline in the past, with which every read fails
+	f.SetReadDeadline(time.Time{}) // stop() has set a deadline in the past, which would make every read fail
 	for got := 0; got < maxFinalRead; {
 		framed, err := b.read(f, true)
 		if err != nil || !take(framed) {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// Replay serves a client of a session whose session host is gone, from the files in dir. If there
-// is no exit record, the client is told that the result of the command is unknown. If the output
-// cannot be read, the client gets an error frame, so that it does not keep reconnecting.
+// Replay sends a client the output stored in dir, after the session host has exited. If there is no exit
+// record, the client is told that the result of the command is unknown. If the output cannot be read, the
+// client gets an error frame, so that it does not keep reconnecting.
 func Replay(nc net.Conn, r *frame.Reader, id, dir string) error {
 	buf, err := replay(nc, r, id, dir)
 	nc.SetDeadline(time.Now().Add(drainTimeout))
