@@ -65,7 +65,7 @@ func Current(ctx context.Context) Account {
 	return a
 }
 
-// parse returns the account with the ID uid from lines in the format of passwd(5).
+// parse reads lines in passwd(5) format and returns the account with the given uid.
 func parse(r io.Reader, uid int) (Account, bool) {
 	sc := bufio.NewScanner(r)
 	for sc.Scan() {

@@ -58,11 +58,10 @@ import (
 )
 
 const (
-	// reasonHolds is how long agentd remembers the reason that a call of Agent.Stop announced. If
-	// it stops within this time, it reports that reason.
+	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this
+	// time, it reports that reason to the plane.
 	reasonHolds = 2 * time.Minute
-	// recheckEvery is the time between two updates of the capacity, and of the blockers that agentd
-	// itself detects.
+	// recheckEvery is how often agentd measures the capacity and refreshes the blockers it detects itself.
 	recheckEvery = 30 * time.Second
 )
 
@@ -142,8 +141,8 @@ const (
 	actionRestart = "restart"
 )
 
-// ErrHandoff is returned by Run if the caller must replace the program of this process with the
-// version in Trial, or else with the version that `current` names.
+// ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that
+// `current` names.
 var ErrHandoff = errors.New("restart")
 
 // Run runs the agent until an explicit stop, a restart, an update or a signal (R29).
@@ -190,8 +189,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	checks := a.startChecks()
 	a.notify(daemon.SdNotifyReady)
 	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
-	// Before a restart, do not report a stop to the service manager. It would kill this process, in
-	// which the restarted agentd must run.
+	// Do not report a restart to the service manager as a stop. It would kill this process, which the restarted
+	// agentd reuses.
 	defer func() {
 		if !errors.Is(err, ErrHandoff) {
 			a.notify(daemon.SdNotifyStopping)
@@ -234,7 +233,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		case actionStart:
 			if a.latched.Swap(false) {
 				checks = a.startChecks()
-				a.stopIfLatched() // a person has possibly stopped the agent again since the start request
+				a.stopIfLatched() // a person may have stopped the agent again since the start request
 			}
 			continue
 		case actionStop:
@@ -259,8 +258,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 
 // lock makes sure that only one agentd uses the data directory.
 func (a *Agent) lock(ctx context.Context) (func(), error) {
-	// Wait a few seconds for two temporary problems: an exiting agentd can still hold the lock, and
-	// other processes can use up all file descriptors of this host.
+	// Retry for a few seconds: an exiting agentd may still hold the lock, or the host may be temporarily out of
+	// file descriptors.
 	deadline := time.Now().Add(8 * time.Second)
 	open := func() (*os.File, error) {
 		return os.OpenFile(filepath.Join(a.Dirs.Data, place.LockFile), os.O_RDWR|os.O_CREATE, 0o600)
@@ -328,9 +327,9 @@ func (a *Agent) setUp(ctx context.Context) error {
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
 	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if the file cannot be examined, assume that it exists
-	// Some service managers do not check the latch, and start agentd although a person has stopped
-	// it. In that case, agentd begins in the stopped state. With any other service manager, the
-	// latch is new, and stopIfLatched stops agentd.
+	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then
+	// begins in the stopped state. Under other service managers, a latch must have appeared since the start,
+	// and stopIfLatched handles it.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
@@ -455,8 +454,7 @@ func (a *Agent) notify(state string) {
 	}
 }
 
-// watchdog returns half of the longest time that the service manager allows between
-// two watchdog notifications.
+// watchdog returns the time between watchdog notifications: half the service manager's timeout.
 func (a *Agent) watchdog() time.Duration {
 	if d, err := daemon.SdWatchdogEnabled(false); err == nil && d > 0 {
 		return d / 2

@@ -67,7 +67,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
-	// Read the echo before the readiness, so that the readiness is never older than the echoed request.
+	// Load Echo first, so that a check never acknowledges a probe request while reporting older results.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
 	b.Readiness, b.Own = a.probes.Snapshot()

@@ -17,10 +17,9 @@ func (a *Agent) underSystemd(scope string) bool {
 	return a.record.Manager == "systemd" && a.record.Scope == scope && a.Getenv("INVOCATION_ID") != ""
 }
 
-// AwaitsGroups reports whether this process is about to exit to get new groups. If so, the caller
-// must not start work. When the account's groups have changed, AwaitsGroups makes a system service
-// exit, and systemd restarts it with the current groups. If ask is false, the groups are looked up
-// only if /etc/group has changed.
+// AwaitsGroups reports whether this process is about to exit to pick up changed groups. If so, the caller must
+// not start work. Only a systemd system service exits for this reason; systemd then restarts it with the
+// account's current groups. If `ask` is false, the groups are looked up only if /etc/group has changed.
 func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	if ask || a.groups.Outdated() {
 		before := a.groups.Change()
@@ -40,7 +39,7 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	return true
 }
 
-// groupBlocker returns a blocker if this process has outdated groups that only a person can replace.
+// groupBlocker returns a blocker if this process's groups are outdated and agentd cannot refresh them itself.
 func (a *Agent) groupBlocker() *wire.Blocker {
 	c := a.groups.Change()
 	if c == nil || a.underSystemd("system") {

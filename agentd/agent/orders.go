@@ -20,11 +20,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// clockMatters limits the difference between the machine's clock and the plane's clock. From this
-// difference on, the machine starts no orders. The blocker clock_skew has the same limit (R30).
+// The machine starts no orders while its clock differs from the plane's by clockMatters or more. The clock_skew
+// blocker uses the same limit (R30).
 const clockMatters = time.Minute
 
-// maxSigners limits how many fingerprints of signers a check contains.
+// maxSigners is the maximum number of signer fingerprints in a check.
 const maxSigners = 256
 
 // runOrders claims and runs orders until the context ends.
@@ -42,8 +42,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	r.Run(ctx)
 }
 
-// openJournal opens the journal of orders. It tries until it succeeds. If the context ends first, it
-// returns nil.
+// openJournal opens the order journal, retrying until it succeeds. It returns nil if the context ends first.
 func (a *Agent) openJournal(ctx context.Context) *order.Journal {
 	for {
 		j, created, err := order.Open(order.Disk(filepath.Join(a.Dirs.Data, place.OrdersFile)))
@@ -93,15 +92,15 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 	return plane.Orders{Client: client, Credential: cred}, nil
 }
 
-// pauseOrders makes agentd send no requests about orders until the plane accepts another check.
+// pauseOrders suspends all requests about orders until the plane accepts another check.
 func (a *Agent) pauseOrders() {
 	if r := a.orders.Load(); r != nil {
 		r.Pause()
 	}
 }
 
-// setSigners stores the fingerprints of the signers, which agentd sends with every check. If a person is
-// locked out, the plane can therefore name the machines that still accept that person's key.
+// setSigners stores the signers' fingerprints, which agentd sends with every check. When a person is locked
+// out, the plane uses them to list the machines that still accept that person's key.
 func (a *Agent) setSigners(keys []wire.Signer) {
 	all := make([]string, 0, len(keys))
 	for _, s := range keys {
@@ -186,8 +185,9 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 	return notStarted(err)
 }
 
-// explainConflict replaces a conflict from workspace.Manager.Enter with its cause, because the plane
-// gets only the code. Either the workspace is being removed, or a checkout has another origin.
+// explainConflict gives a conflict error from workspace.Manager.Enter a more specific code, because the plane
+// sees only the code. A conflict means that the workspace is being removed or that a checkout has the wrong
+// origin.
 func (s *orderSessions) explainConflict(name string, err error) error {
 	var refusal *wire.Refusal
 	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
@@ -203,7 +203,7 @@ func (s *orderSessions) explainConflict(name string, err error) error {
 	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
 }
 
-// notStarted translates an error from a workspace or a session into an error of package order.
+// notStarted translates a workspace or session error into one that package order understands.
 func notStarted(err error) error {
 	var ws *wire.Refusal
 	var request *session.RequestError
@@ -232,8 +232,8 @@ func (s *orderSessions) Look(id string) (state string, exit int) { return s.sess
 // Idle implements order.Sessions.
 func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }
 
-// existing is the journal's file, for commands other than `agentd run`. They can create a missing
-// journal, but must not replace a damaged one: only `agentd run` does that, when it starts.
+// existing wraps the journal file for commands other than `agentd run`. These commands may create a missing
+// journal but must not replace a damaged one. Only `agentd run` does that, at startup.
 type existing struct{ order.Disk }
 
 // Replace implements order.File.

@@ -20,19 +20,19 @@ import (
 // answeredKinds is the value of wire.CheckBody.Answers.
 var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
 
-// answerer answers one kind of the plane's requests (R16).
+// answerer handles one kind of request from the plane (R16).
 //
-// The check loop only hands a request over, so no disk, probe or upload delays a check (R17). The
-// plane repeats an open request in every answer. A request that is dropped, that fails, or that a
-// restart interrupts therefore comes again with the next check.
+// The check loop only passes the request on, so disk access, probes and uploads never delay a check (R17). The
+// plane repeats an open request in its response to every check. If a request is dropped, fails or is
+// interrupted by a restart, it simply arrives again.
 type answerer struct {
 	next chan request
-	echo atomic.Pointer[time.Time] // the last answered request; nil: none in this run
+	echo atomic.Pointer[time.Time] // timestamp of the last request answered in this run, or nil
 }
 
 type request struct {
 	at    time.Time
-	lines int // only in a request for the log
+	lines int // number of lines to upload; log requests only
 }
 
 func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
@@ -53,8 +53,7 @@ func (w *answerer) offer(at *time.Time, lines int) {
 	}
 }
 
-// run calls answer for each request that has not been answered yet, until the context ends. answer
-// sets w.echo if it succeeds.
+// run calls `answer` for each unanswered request until the context ends. On success, `answer` must set w.echo.
 func (w *answerer) run(ctx context.Context, answer func(request)) {
 	for {
 		select {
@@ -68,7 +67,7 @@ func (w *answerer) run(ctx context.Context, answer func(request)) {
 	}
 }
 
-// The plane can ask for probesPerWindow runs of the probes in probeWindow. Further requests wait. A
+// The plane can trigger at most probesPerWindow probe runs per probeWindow. Further requests wait. A
 // compromised plane could otherwise make the machine run its probes after every check.
 const (
 	probesPerWindow = 5

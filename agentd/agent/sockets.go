@@ -19,8 +19,7 @@ type Sockets struct {
 	left map[string]api.Left
 }
 
-// Take removes and returns the socket with this name that was kept open during the restart. The
-// result is empty if there is none.
+// Take removes and returns the named socket. The result is empty if no such socket survived the restart.
 func (s *Sockets) Take(name string) api.Left {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,9 +63,8 @@ func (s *Sockets) Bequeath() {
 	}
 }
 
-// Inherited returns the sockets that agentd kept open when it restarted in this process. `words` is
-// the text that Sockets.String returned before the restart. Child processes do not inherit the
-// sockets.
+// Inherited returns the sockets that agentd kept open across a restart, and marks them close-on-exec. `words`
+// is the text that Sockets.String returned before the restart.
 func Inherited(words string) *Sockets {
 	s := &Sockets{}
 	for _, word := range strings.Fields(words) {

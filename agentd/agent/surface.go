@@ -54,7 +54,7 @@ func (a *Agent) serve(ctx context.Context) {
 			continue
 		}
 		a.sockErr.Store(nil)
-		a.stopIfLatched() // `agentd stop` has possibly created the latch before the socket existed
+		a.stopIfLatched() // `agentd stop` may have created the latch before the socket existed
 		a.probes.Recheck()
 		sctx, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
@@ -113,7 +113,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	}
 }
 
-// setLoopbackError records why the loopback port is not served, or nil if it is served.
+// setLoopbackError records why the loopback port cannot be served. A nil err clears the error.
 func (a *Agent) setLoopbackError(err error) {
 	if err == nil {
 		if a.loopErr.Swap(nil) != nil {
@@ -128,8 +128,7 @@ func (a *Agent) setLoopbackError(err error) {
 	}
 }
 
-// guardSockets returns when the file of a socket has disappeared, so that serve
-// creates it again.
+// guardSockets returns when a socket file has disappeared, so that the caller can recreate it.
 func (a *Agent) guardSockets(ctx context.Context) {
 	t := time.NewTicker(sockRetry)
 	defer t.Stop()
@@ -222,7 +221,7 @@ func (a *Agent) stopIfLatched() {
 	}
 }
 
-// announced returns the reason that a recent call of Stop announced, or "".
+// announced returns the reason passed to a recent Stop call, or "".
 func (a *Agent) announced() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -270,8 +269,8 @@ func (a *Agent) Restart() error {
 	return nil
 }
 
-// Trial is a new version that must get an answered check within a time limit. Otherwise, agentd
-// returns to the old version.
+// Trial is a new version to try. Unless the plane answers one of its checks in time, agentd rolls back to the
+// old version.
 type Trial struct {
 	Artifact string
 	Within   time.Duration // time limit for the first answered check; 0 means the default

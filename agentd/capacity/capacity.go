@@ -1,11 +1,11 @@
 // Package capacity measures the machine's resources: processors, load, free memory, free disk
 // space and running work. It must not know the plane or the probes.
 //
-// A check takes the last values from memory, so a disk that hangs delays only the Reader (R17).
+// A check reads the latest values from memory, so a hung disk delays only the Reader (R17).
 //
-// The plane writes nothing for a check whose body is unchanged, so the values of an idle machine
-// must stay the same. Rounding alone is not enough: a value at the edge between two steps would jump
-// back and forth. A reported value therefore stays until the measured value is well past that edge.
+// The plane skips its database write when a check's body is unchanged, so an idle machine should keep reporting
+// the same values. Rounding alone is not enough, because a value near a rounding boundary would flip back and
+// forth. A reported value therefore changes only when the measurement is well past the boundary.
 package capacity
 
 import (
@@ -27,11 +27,10 @@ const (
 
 // Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
 type Reader struct {
-	// Measure returns the exact values. It is allowed to use the disk. After an error, the last
-	// values stay.
+	// Measure returns the exact values and may use the disk. If it fails, the Reader keeps the previous values.
 	Measure func() (wire.Capacity, error)
-	// Crossed is called when free memory or disk space has crossed the limit of a blocker, in either
-	// direction. It must not block.
+	// Crossed is called when free memory or disk space crosses a blocker's threshold in either direction. It
+	// must not block.
 	Crossed func()
 
 	soon, started chan struct{}
@@ -51,7 +50,7 @@ func (r *Reader) Last() *wire.Capacity { return r.last.Load() }
 // Soon asks for a measurement. It does not wait.
 func (r *Reader) Soon() { poke(r.soon) }
 
-// WorkStarted makes the Reader measure often, until no session or order runs. It does not wait.
+// WorkStarted makes the Reader measure frequently until all sessions and orders have ended. It does not wait.
 func (r *Reader) WorkStarted() { poke(r.started) }
 
 func poke(ch chan struct{}) {
@@ -116,11 +115,11 @@ func floorsOf(c wire.Capacity) floors {
 	return floors{c.DiskBytes < 256<<20, c.DiskBytes < 1<<30, c.MemoryBytes < 64<<20, c.MemoryBytes < 256<<20}
 }
 
-// step returns the unit to which a size is rounded: 3 to 6 percent of it, and at least 16 MiB.
+// step returns the rounding unit for a size: 3 to 6 percent of the size, but at least 16 MiB.
 func step(size int64) int64 { return 1 << max(24, bits.Len64(uint64(size))-5) }
 
-// steadyBytes rounds a size down. The reported size stays until the measured size is half a step
-// past an edge.
+// steadyBytes rounds the measured size down. It keeps the previously reported size until the measurement is
+// half a step past a rounding boundary.
 func steadyBytes(reported, measured int64) int64 {
 	if s, off := step(reported), measured-reported; off >= -s/2 && off < s+s/2 {
 		return reported
@@ -128,8 +127,8 @@ func steadyBytes(reported, measured int64) int64 {
 	return measured - measured%step(measured)
 }
 
-// steadyLoad rounds a load to a multiple of 0.5. The reported load stays until the measured load
-// differs from it by at least 0.4 and at least 12.5 percent.
+// steadyLoad rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
+// measurement differs from it by both 0.4 and 12.5 percent.
 func steadyLoad(reported, measured float64) float64 {
 	if math.Abs(measured-reported) < max(0.4, reported/8) {
 		return reported
@@ -137,7 +136,7 @@ func steadyLoad(reported, measured float64) float64 {
 	return math.Round(2*measured) / 2
 }
 
-// System measures the processors, the load, the free memory and the free disk space of a directory.
+// System measures the processor count, the load, the free memory, and the free space on dir's file system.
 func System(dir string) (c wire.Capacity, err error) {
 	c.CPUs = runtime.NumCPU()
 	if c.Load, err = load(); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 func load() (float64, error) {
-	// The value is a struct loadavg: three numbers of 32 bits, padding, and their scale in 64 bits.
+	// The value is a struct loadavg: three 32-bit numbers, padding, and a 64-bit scale.
 	b, err := unix.SysctlRaw("vm.loadavg")
 	if err != nil {
 		return 0, err

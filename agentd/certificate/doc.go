@@ -1,6 +1,5 @@
-// Package certificate keeps the key and the client certificates of a machine that uses mutual TLS
-// (R27), through crashes, full disks, lost answers, sleep and wrong clocks. Package credential
-// keeps the machine's secret, its bearer token.
+// Package certificate stores a machine's keys and client certificates for mutual TLS (R27). It tolerates
+// crashes, full disks, lost answers, sleep and wrong clocks. The bearer token is stored by package credential.
 //
 // Invariant: the key by which the plane recognizes the machine is always on the machine's disk, and
 // synced. With the key and its bearer token, the machine can get a certificate at any time. An
@@ -26,7 +25,7 @@
 //  1. The machine creates a key. It writes and syncs a temporary file without a certificate,
 //     renames it to certificate.next, syncs the directory and reads the file back. The plane does
 //     not know the key yet. If certificate.next exists, its key is used and never replaced. The
-//     plane possibly knows that key already, from a request whose answer was lost.
+//     plane may know that key already, from a request whose answer was lost.
 //  2. The machine asks the plane to certify the key. Until a certificate for this key is used, the
 //     plane still accepts the previous key or bearer token, even if the request or the answer was
 //     lost.
@@ -39,28 +38,26 @@
 //  5. The machine renames certificate to certificate.previous, and certificate.next to certificate.
 //     After a crash between the two renames, the key is in certificate.next, which is used first.
 //
-// # Renewal, and the way back to a bearer token
+// # Renewing, and switching back to a bearer token
 //
 // To renew a certificate, the machine requests a new one for the same key. It writes both to a new
 // file, which replaces the old file with one rename.
 //
-// When a machine goes back to a bearer token, the plane accepts the next generation of the token
-// before it stops accepting the certificate. After a check with that token was accepted,
-// certificate is renamed to certificate.previous. The machine keeps this key, because it can be the
-// only key that the plane knows after a restore from an older backup.
+// When a machine switches back to a bearer token, the plane accepts the next generation of the token before it
+// stops accepting the certificate. Once a check with that token succeeds, the file `certificate` is renamed to
+// certificate.previous. The machine keeps this key because a plane restored from an older backup may know no
+// other.
 //
-// After a restore from a backup, the plane possibly knows only the key in certificate.previous or
-// only the key in certificate.lasting. If the plane refuses the other keys and the bearer token, the
-// machine requests certificates for these two keys, one after the other, until the plane certifies
-// one. That key becomes the next key and then the current one. The comment of package credential
-// explains why the machine keeps two earlier keys.
+// A restored plane may know only the key in certificate.previous or the one in certificate.lasting. If the
+// plane refuses the other keys and the bearer token, the machine requests a certificate for each of these two
+// keys in turn. The first key that the plane certifies becomes the next key and then the current one. The
+// documentation of package credential explains why the machine keeps two earlier keys.
 //
 // # Clocks
 //
-// If the machine knows the offset to the plane's clock, it uses the plane's time to decide whether
-// its certificate has expired and it needs another one. If it does not know the offset and its own
-// clock is wrong, it can present an expired certificate. The plane refuses that certificate in the
-// handshake, and the machine requests another one.
+// The machine uses the plane's time to decide whether its certificate has expired. Until it learns the clock
+// offset, a machine with a wrong clock may present an expired certificate. The plane then refuses the
+// handshake, and the machine requests a new certificate.
 //
 // A key is presented only if the machine ID in its file is the one in the credential. The files of
 // another machine are therefore not used.

@@ -24,18 +24,16 @@ const (
 	LastingFile  = "certificate.lasting"
 )
 
-// Held is a key and, once the plane has certified it, its certificate. It is
-// immutable.
+// Held is a private key together with its certificate, if the plane has issued one. A Held is immutable.
 type Held struct {
 	Machine string
-	// Answers is the time of the plane's request to rotate that led to this key. The time
-	// identifies the request. It is zero if there was no request.
+	// Answers is the timestamp of the rotation request for which this key was created, or zero if there was no
+	// request.
 	Answers time.Time
-	// URL is the address of the listener that accepts the certificate. Plane is the URL of the
-	// plane that issued it.
+	// URL is the address of the mutual TLS listener. Plane is the URL of the plane that issued the certificate.
 	URL, Plane string
-	// IssuedAt and Expires are by the plane's clock. Expires is at most maxLife after IssuedAt, even
-	// if the certificate is valid for longer.
+	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLife after IssuedAt, even if
+	// the certificate is valid for longer.
 	IssuedAt, Expires time.Time
 	// TLS is nil until there is a certificate.
 	TLS *tls.Certificate
@@ -128,10 +126,9 @@ func decode(b []byte) (*Held, error) {
 	return h, nil
 }
 
-// with returns a copy of h that has the certificate in the plane's answer a. It refuses a
-// certificate for another key or machine, so that the key and the certificate in a file always
-// match. The times come from the certificate: a.ExpiresAt is ignored, and the certificate must be
-// valid at the time a.IssuedAt.
+// with returns a copy of h with the certificate from the plane's answer. It refuses a certificate for another
+// key or machine, so that the key and the certificate in a file always match. The certificate must be valid at
+// a.IssuedAt. The expiry time comes from the certificate, not from a.ExpiresAt.
 //
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
@@ -185,8 +182,7 @@ const (
 	maxLife = 48 * time.Hour
 )
 
-// Request returns a PKCS #10 certificate request for the key, in PEM. It contains
-// no name.
+// Request returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.
 func (h *Held) Request() (string, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, h.key)
 	if err != nil {

@@ -12,9 +12,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// renewAt returns the fraction of its lifetime after which a certificate is renewed. The fraction
-// is random, so that machines that got their certificates at the same time renew them at different
-// times.
+// renewAt returns when to renew a certificate, as a fraction of its lifetime. The fraction is random, so that
+// machines do not all renew at once.
 func renewAt() float64 { return 0.45 + 0.1*rand.Float64() }
 
 type slot int
@@ -49,8 +48,8 @@ type Store struct {
 func Open(d credential.FS, machine func() string) *Store {
 	s := &Store{fs: d, machine: machine}
 	s.Reload()
-	// The previous agentd process has possibly presented the next key already. In that case, the
-	// plane accepts only that key, so present it first.
+	// The previous agentd process may already have presented the next key. The plane then accepts only that
+	// key, so present it first.
 	s.tried = s.held[next]
 	return s
 }
@@ -129,8 +128,8 @@ func (s *Store) Current() *Held {
 	return s.mine(current)
 }
 
-// Earlier returns the keys that the machine used before the current one, the latest first. After the
-// plane is restored from a backup, one of them can be the only key that the plane knows.
+// Earlier returns the keys that the machine used before the current one, newest first. A plane restored from a
+// backup may know only one of these.
 func (s *Store) Earlier() (keys []*Held) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,13 +149,12 @@ func (s *Store) Usable(h *Held, now time.Time) bool {
 	return h.TLS != nil && h != s.spoilt && now.Before(h.Expires)
 }
 
-// early is how far in the future the IssuedAt of a usable certificate can be. Such times occur,
-// because the clocks of the plane and the machine differ.
+// early is how far in the future a certificate's IssuedAt may be. It allows for clock skew between the plane
+// and the machine.
 const early = time.Hour
 
-// Due reports whether h needs another certificate, because about half of its lifetime is over, its
-// time of issue is in the future, or the plane has another URL. `now` is the time by the plane's
-// clock.
+// Due reports whether h needs a new certificate: about half of the lifetime has passed, the issue time is in
+// the future, or the plane's URL has changed. `now` is the time on the plane's clock.
 func (s *Store) Due(h *Held, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,9 +183,8 @@ func (s *Store) Refused(h *Held, handshake bool) {
 	}
 }
 
-// Stage returns the next key, and creates it if there is none (step 1 in doc.go). `answers` is
-// stored with a new key. It is the time of the plane's request to rotate that the new key
-// completes.
+// Stage returns the next key, and creates it if there is none (step 1 in doc.go). `answers` is the timestamp of
+// the plane's rotation request. It is stored only with a newly created key.
 func (s *Store) Stage(answers time.Time) (*Held, error) {
 	s.io.Lock()
 	defer s.io.Unlock()
@@ -269,7 +266,7 @@ func (s *Store) Promote() error {
 }
 
 // KeepLasting copies the current key to certificate.lasting, unless that file has this key already.
-// The caller calls KeepLasting when the plane has accepted the machine's credential for a day.
+// Call it once the plane has been accepting the machine's credential for a day.
 func (s *Store) KeepLasting() error {
 	s.mu.Lock()
 	h := s.mine(current)
@@ -292,9 +289,9 @@ func (s *Store) KeepLasting() error {
 // accepted the bearer token.
 func (s *Store) Retire() error { return s.putAway(current) }
 
-// Abandon gives up the next key, for example after the plane has refused to certify it. Its file is
-// renamed to certificate.previous. If certificate.previous exists already, it is kept and the file
-// of the next key is deleted, because the previous key can be the only one that the plane knows.
+// Abandon gives up the next key, for example after the plane has refused to certify it. The key's file is
+// renamed to certificate.previous. If that name is taken, the next key is deleted instead, because the previous
+// key may be the only one that the plane knows.
 func (s *Store) Abandon() error { return s.putAway(next) }
 
 func (s *Store) putAway(i slot) error {
@@ -335,8 +332,8 @@ func (s *Store) set(f func()) {
 	f()
 }
 
-// begin locks the files and reads them again, because another process can have changed them. It
-// renames damaged files, so that they are not overwritten.
+// begin locks the files and rereads them, because another process may have changed them. It renames damaged
+// files so that they are not overwritten.
 func (s *Store) begin() (unlock func(), err error) {
 	if unlock, err = s.fs.Lock(); err != nil {
 		return nil, s.wrote(err)

@@ -43,10 +43,9 @@ func (l *Loop) noteClock(err error) {
 	}
 }
 
-// unauthorized records that the plane refused a check with wire.CodeUnauthorized, possibly because
-// of the gate token. It reports whether the machine was deleted. If the gate token is wrong, the
-// machine learns of its deletion only when it requests the gate token, because that request needs
-// no gate token.
+// unauthorized records that the plane refused a check with wire.CodeUnauthorized, and reports whether the
+// machine is known to be deleted. With a wrong gate token, checks never reveal a deletion. The machine finds
+// out only when it tries to fetch the current token, a request that is exempt from the gate.
 func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,7 +109,7 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 	return l.pace.failed()
 }
 
-// note records the plane's clock and the plane's requests to this machine (R16) from an answer.
+// note records the clock offset and the open requests (R16) from the plane's answer.
 func (l *Loop) note(a *wire.CheckAnswer, now time.Time, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,7 +140,7 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	}
 }
 
-// report records the result of a check. It logs changes, not repetitions.
+// report records the result of a check, and logs it if it differs from the previous result.
 func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,7 +163,7 @@ func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	}
 }
 
-// revoked reports whether err, or an error joined in it, says that this machine was deleted.
+// revoked reports whether err, or any of its joined errors, says that this machine was deleted.
 func revoked(err error, machine string) bool {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(many.Unwrap(), func(err error) bool { return revoked(err, machine) })

@@ -17,11 +17,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listener returns the URL at which the machine presents its certificate. `named` is the URL that
-// the plane sent with the certificate. `planes` are the planes that a person confirmed with an
-// install or a signature. The result always has the port of `named`. It has the host of `named`
-// only if a confirmed plane has the same host, and otherwise the host of planes[0]. A plane that
-// was taken over can therefore not send the machine elsewhere (R27). A nil plane is ignored.
+// listener returns the URL at which the machine presents its certificate. `named` is the URL that came with the
+// certificate. `planes` are those that a person confirmed by an install or a signature; nil entries are
+// ignored. The port always comes from `named`. So does the host if it matches a confirmed plane; otherwise the
+// host comes from planes[0]. A compromised plane therefore cannot redirect the machine to another host (R27).
 func listener(named string, planes ...*credential.Plane) string {
 	host, port := wire.HostOf(planes[0].URL), "443"
 	if to, err := url.Parse(named); err == nil {
@@ -88,7 +87,7 @@ func (l *Loop) needsRenewal(h *certificate.Held) bool {
 // renewNow requests a certificate for the key that the machine presents, even if the key's
 // certificate is still valid. If the plane has refused that key and the bearer token, or if the
 // machine presents no key, renewNow requests a certificate for one of the machine's earlier keys.
-// After a restore from an older backup, the plane possibly knows only an earlier key.
+// A plane restored from an older backup may know only an earlier key.
 func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err error) {
 	r := l.MutualTLS
 	l.mu.Lock()
@@ -135,8 +134,8 @@ func (l *Loop) certify(ctx context.Context, through Plane, h *certificate.Held) 
 	return l.certifyAt(ctx, through, h, p.URL)
 }
 
-// certifyAt requests a certificate for h and stores it. `at` is the URL of the plane that issues
-// it. It can be a new URL that the machine is still testing.
+// certifyAt requests a certificate for h and stores it. `at` is the issuing plane's URL, which may be a new one
+// that the machine is still testing.
 func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held, at string) error {
 	r := l.MutualTLS
 	via, ok := through.(Certifier)
@@ -174,8 +173,8 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held
 	if _, err = r.Certs.Certified(h, *a, at); err != nil {
 		return err
 	}
-	// Learn the plane's clock again. If the last known offset were wrong, the machine would
-	// consider the new certificate expired, and would send no more checks.
+	// Refresh the clock offset. With a stale offset, the machine could consider the new certificate expired and
+	// stop sending checks.
 	l.mu.Lock()
 	l.noteOffset(a.IssuedAt, l.Now(), time.Since(began))
 	l.mu.Unlock()

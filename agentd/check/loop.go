@@ -23,10 +23,9 @@
 //
 // # Sleep and wrong clocks
 //
-// Go timers stop while a machine sleeps. The loop therefore never waits longer than
-// wakeEvery at once, and then compares the clocks. After a sleep or a clock step,
-// it drops the kept connection and makes a check as soon as the clock is
-// synchronized, or after the limit of package clock (R27).
+// Go timers stop while a machine sleeps, so the loop wakes at least once per wakeEvery to compare the clocks.
+// After a sleep or a clock step, it closes its connection. It makes the next check as soon as the clock is
+// synchronized, waiting at most clock.Settle (R27).
 //
 // If the plane's certificate is not valid by this machine's clock, the only effect
 // is the blocker `clock_skew`. The loop keeps trying, and it makes a check
@@ -61,12 +60,12 @@ import (
 
 const (
 	wakeEvery = 15 * time.Second
-	idleWait  = time.Hour // the loop's wait while the machine has no credential or counts as deleted
+	idleWait  = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
-	// A deleted machine asks the plane again every askAgainEvery, until askAgainFor has passed
-	// since its deletion. It gives up after askAgainWithin if the plane does not answer. After a
-	// start of agentd, it already asks after askAgainFirst, because some machines run only for a
-	// few hours a day.
+	// A deleted machine periodically asks the plane whether it is still deleted. The first attempt comes
+	// askAgainFirst after agentd starts, because some machines run only a few hours a day. Later attempts are
+	// askAgainEvery apart, and each times out after askAgainWithin. The attempts end askAgainFor after the
+	// deletion.
 	askAgainFirst  = time.Hour
 	askAgainEvery  = 24 * time.Hour
 	askAgainWithin = 15 * time.Minute
@@ -90,12 +89,12 @@ type Loop struct {
 	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
 	// Body returns the content of a check, from memory.
 	Body func() wire.CheckBody
-	// Changed is called when something has changed that can cause or end a blocker: the state of
-	// the credential, the result of its last write, ClockProblem or CertificateProblem.
+	// Changed is called after any change that may raise or clear a blocker: a change in the credential's state,
+	// in the result of its last write, in ClockProblem or in CertificateProblem.
 	Changed func()
-	// Skewed is called when the result of Offset has changed by more than offsetMatters since the
-	// previous call of Skewed, but at most once per skewedGap unless the machine's own clock was set.
-	// Before the first call, the offset counts as 0. Skewed must not block.
+	// Skewed is called when Offset has moved by more than offsetMatters from the last reported value, which is
+	// initially 0. Calls are at least skewedGap apart, unless the machine's own clock was set in between.
+	// Skewed must not block.
 	Skewed func()
 	// Accepted, if it is not nil, is called with the plane's answer to each accepted check. It must
 	// not block.
@@ -118,8 +117,8 @@ type Loop struct {
 	seq       uint64
 	mark      string
 	client    Plane
-	gate      int64  // version of the gate token that client presents
-	home      string // the plane's URL that client uses
+	gate      int64  // gate token version that l.client presents
+	home      string // plane URL that l.client uses
 	url       string // the URL to which the last check was sent
 	pace      pace
 	due       time.Time
@@ -136,7 +135,7 @@ type Loop struct {
 	offset            *time.Duration
 	reportedOffset    time.Duration // the offset when Skewed was last called
 	skewedElapsed     time.Duration // Clock.Elapsed when Skewed was last called
-	clockSet          bool          // the machine's own clock was set since then
+	clockSet          bool          // the machine's clock has been set since Skewed was last called
 	requests          wire.Requests
 	wantGate          int64                 // version of the gate token that the plane wants machines to use
 	want              map[string]int64      // for each kind of material, the version that the plane wants machines to use
@@ -145,10 +144,10 @@ type Loop struct {
 	seekStatement     bool                  // a check was refused, so the worker must look for a newer signed statement
 	answered          credential.Credential // credential of the last accepted check
 	unauthorizedCheck bool                  // a check was refused, possibly because of the gate token
-	deleted           bool                  // the plane reported the deletion when asked for the gate token
+	deleted           bool                  // a request for the gate token revealed that this machine was deleted
 	workerPlane       Plane
 	stopped           bool // the machine was deleted: no checks until askAgain
-	returned          bool // the plane accepted this machine, which was recorded as deleted
+	returned          bool // the plane accepted a check although this machine is marked as deleted
 }
 
 // Init prepares the loop. It must be called before any other method.
@@ -220,8 +219,8 @@ func (l *Loop) Fresh() bool {
 	return ok && age <= 2*seconds(l.last.IntervalS)+20*time.Second
 }
 
-// ClockProblem says how wrong this machine's clock is, if the machine refuses the plane's
-// certificate for that reason. Otherwise the result is empty.
+// ClockProblem describes the clock error that makes this machine reject the plane's certificate. It returns ""
+// if there is no such error.
 func (l *Loop) ClockProblem() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -323,9 +322,8 @@ func (l *Loop) begin() {
 	l.askAgain = l.Now().Add(askAgainFirst)
 }
 
-// doubtDeletion lets a deleted machine make checks again as soon as the time in `askAgain` is
-// reached, because the plane's report of the deletion can be wrong. If the plane does not answer,
-// doubtDeletion ends these checks.
+// doubtDeletion lets a deleted machine resume its checks at l.askAgain, because the plane may have reported the
+// deletion wrongly. It stops the checks again if the plane does not answer in time.
 func (l *Loop) doubtDeletion() {
 	st, now := l.Store.Status(), l.Now()
 	l.mu.Lock()
@@ -432,17 +430,17 @@ func (l *Loop) header() wire.CheckHeader {
 	return wire.CheckHeader{Instance: l.instance, Seq: l.seq, Mark: l.mark, Clock: l.Now()}
 }
 
-// offsetMatters is the smallest change of the offset to the plane's clock for which Skewed is
-// called. Smaller changes are usually caused by slow answers.
+// offsetMatters is how far the clock offset must move before Skewed is called. Smaller changes are usually
+// caused by slow answers.
 const offsetMatters = 5 * time.Second
 
-// skewedGap is the shortest time between two calls of Skewed. A plane that was taken over could
-// otherwise make the machine run its probes after every check.
+// skewedGap is the minimum time between calls to Skewed. Without it, a compromised plane could make the machine
+// run its probes after every check.
 const skewedGap = time.Minute
 
-// body returns the body of a check, at most wire.MaxCheckBody long. If the presented secret or key
-// was made for a request to rotate, the body names that request (R16). The plane ignores a request
-// that it does not know.
+// body returns the body of a check, at most wire.MaxCheckBody bytes long. If the presented secret or key was
+// created for a rotation request, the body echoes that request (R16). The plane ignores the echo of an unknown
+// request.
 func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	b := l.Body()
 	b.Lifecycle, b.CheckURL = life, l.url
@@ -464,8 +462,8 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	return out
 }
 
-// clip shortens a text that is too long, at the end of a word. The plane removes network addresses
-// from the text (R18), and it would not recognize half an address.
+// clip truncates a long text at a word boundary. The plane removes network addresses from the text (R18), and
+// would not recognize half an address.
 func clip(s string) string {
 	if len(s) <= wire.MaxBlockerText {
 		return s

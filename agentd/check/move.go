@@ -11,9 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// askPreviousAfter is how many checks in a row must get no answer before the machine requests newer
-// signed statements from the previous plane. It asks again after 6, 12, 24 unanswered checks, and
-// so on.
+// After askPreviousAfter consecutive unanswered checks, the machine asks the previous plane for newer signed
+// statements. It asks again each time the count doubles.
 const askPreviousAfter = 3
 
 // countUnanswered counts checks that the plane did not answer. A refusal counts as an answer.
@@ -32,8 +31,8 @@ func (l *Loop) countUnanswered(err error) {
 	}
 }
 
-// advancePlane applies signed statements that change the plane's URL or trust
-// roots. Package credential explains them.
+// advancePlane applies signed statements that change the plane's URL or trust roots. See package credential for
+// details.
 func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	l.mu.Lock()
 	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {
@@ -75,8 +74,8 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	if before == nil {
 		return false, nil
 	}
-	// The server at the previous URL possibly no longer belongs to the plane, so the machine does
-	// not send it the gate token. A request for a signed statement needs no gate token.
+	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
+	// be fetched without it.
 	var client Plane
 	switch h := l.known(); {
 	case h != nil:
@@ -97,9 +96,9 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	return l.Store.SeekPlane(ctx, f, l.tryPlane)
 }
 
-// tryPlane checks that the plane at p.URL recognizes this machine. It requests the signed statement
-// m from that plane or, if the machine uses mutual TLS, a certificate. These requests need no gate
-// token. The machine sends the gate token only to a URL that has already worked.
+// tryPlane checks that the plane at p.URL recognizes this machine. With mutual TLS, it requests a certificate;
+// otherwise it requests the signed statement m. Neither request needs the gate token, which the machine sends
+// only to a URL that has already worked.
 func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Material) error {
 	client, err := l.Dial(p, nil)
 	if err != nil {

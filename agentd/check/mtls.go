@@ -54,8 +54,8 @@ type MutualTLS struct {
 	by                 *auth // what the last accepted check presented; nil after a refusal
 	renew              bool  // request a new certificate, even if the current one is valid
 	renewEarlier       bool  // request the new certificate for an earlier key
-	certificateRefused bool  // the plane refused the last request for a certificate
-	toBearer           bool  // present the bearer token of the next generation
+	certificateRefused bool  // the plane refused the last certificate request
+	toBearer           bool  // present the next-generation bearer token
 	mutual             MutualPlane
 	problem            string // why the machine cannot use its certificate
 }
@@ -71,7 +71,7 @@ func (l *Loop) CertificateProblem() string {
 	return l.MutualTLS.problem
 }
 
-// setProblem sets CertificateProblem, and calls Changed if it changed.
+// setProblem sets the result of CertificateProblem, and calls l.Changed if the value is new.
 func (l *Loop) setProblem(problem string) {
 	l.mu.Lock()
 	changed := l.MutualTLS.problem != problem
@@ -127,8 +127,8 @@ type auth struct {
 	cert *certificate.Held
 }
 
-// answers returns the time of the plane's request to rotate that made the machine create this key
-// or token. It is zero if there was no request.
+// answers returns the timestamp of the rotation request for which this key or token was created, or zero if
+// there was no request.
 func (a auth) answers() time.Time {
 	if a.cert != nil {
 		return a.cert.Answers
@@ -146,8 +146,8 @@ func (l *Loop) planeNow() time.Time {
 	return now
 }
 
-// choose returns what the next check presents, and false if the machine must first
-// get another certificate.
+// choose returns the certificate or token for the next check. It returns false if the machine must first get a
+// new certificate.
 func (l *Loop) choose(cred credential.Credential) (auth, bool) {
 	r := l.MutualTLS
 	if r == nil {
@@ -170,7 +170,7 @@ func (l *Loop) choose(cred credential.Credential) (auth, bool) {
 	return auth{}, false
 }
 
-// clientFor returns the client that presents the certificate or the bearer token in a.
+// clientFor returns a client that presents the given certificate or bearer token.
 func (l *Loop) clientFor(a auth) (Plane, error) {
 	if a.cert == nil {
 		l.url = l.home
@@ -217,7 +217,7 @@ func (l *Loop) known() *certificate.Held {
 	return nil
 }
 
-// accepted records that the plane accepted a check with the certificate or the bearer token in a.
+// accepted records that the plane accepted a check with the given certificate or bearer token.
 // `generation` is the generation of the bearer token that the plane considers current.
 func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	if a.cert == nil {
@@ -239,7 +239,7 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	}
 }
 
-// tryOther records that the plane refused the certificate or the bearer token in a, and selects the
+// tryOther records that the plane refused the given certificate or bearer token, and selects the
 // next candidate. It returns true if the next check should follow at once instead of after an
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
 func (l *Loop) tryOther(a auth) (soon bool) {
@@ -254,17 +254,16 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.by, r.toBearer, r.certificateRefused = nil, false, false
-	// After a restore from an older backup, the plane possibly knows only an earlier key. If the plane
-	// has refused everything else, request a certificate for an earlier key.
+	// A plane restored from an older backup may know only an earlier key. If it has refused everything else,
+	// request a certificate for such a key.
 	if a.cert == nil && (r.Certs.Present() == nil || r.refusals > 2 && len(r.Certs.Earlier()) > 0) {
 		r.renew, r.renewEarlier = true, true
 	}
 	return r.refusals <= 2
 }
 
-// bearerUnanswered records that a check with the bearer token got no answer. If the check reached
-// the plane, the plane possibly no longer accepts the certificate. The next check presents the
-// certificate to find out.
+// bearerUnanswered records that a check with the bearer token got no answer. The plane may have received the
+// check and stopped accepting the certificate. The next check presents the certificate to find out.
 func (l *Loop) bearerUnanswered() {
 	if l.MutualTLS == nil {
 		return
@@ -302,9 +301,8 @@ func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duratio
 	}
 	r.Certs.Refused(a.cert, false)
 	r.next = newest
-	// The mutual TLS listener possibly has another URL now. The plane names that URL when it issues
-	// a certificate, so request a certificate. Do this less and less often, because it does not
-	// help if the listener is only down.
+	// The URL of the mutual TLS listener may have changed. Request a certificate, because the answer includes
+	// the current URL. Back off exponentially, since this does not help if the listener is merely down.
 	if r.unanswered++; r.unanswered > 1 && r.unanswered&(r.unanswered-1) == 0 {
 		l.renewSoon()
 	}
@@ -350,9 +348,8 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	return l.renewNow(ctx, client)
 }
 
-// afterBearer continues after the plane has accepted a check with the bearer token. If the machine
-// used a key before, the plane no longer accepts it, so afterBearer retires it. If a person asked
-// for mutual TLS, afterBearer creates a new key.
+// afterBearer runs after the plane has accepted a check with the bearer token. It retires the machine's key, if
+// any, which the plane no longer accepts. If a person asked for mutual TLS, it creates a new key.
 func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS
@@ -410,9 +407,8 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, held 
 	}
 	cred, ok := l.Store.Present()
 	if !ok || !cred.Answers.Equal(*req.Rotate) {
-		// This bearer token is older than the plane's request to rotate, so it does not complete
-		// the request. The machine first changes to this token. The next token that it creates
-		// completes the request.
+		// This bearer token predates the rotation request and so cannot satisfy it. Finish switching to this
+		// token first; the following token will satisfy the request.
 		if h := certs.Current(); moved && h != nil {
 			return false, l.certify(ctx, client, h)
 		}

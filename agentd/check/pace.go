@@ -61,9 +61,8 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	return max(p.floor, p.spread(p.interval*95/100, p.interval*105/100))
 }
 
-// failed returns the time until the next attempt. For the first attempts, this is about the floor.
-// The time then doubles, but never exceeds the interval, so that the machine checks again soon
-// enough not to be reported as absent.
+// failed returns the delay before the next attempt. The delay starts near the floor and doubles with each
+// failure. It is capped at the interval, so that the machine is not reported as absent.
 func (p *pace) failed() time.Duration {
 	p.failures++
 	most := p.interval
@@ -73,8 +72,8 @@ func (p *pace) failed() time.Duration {
 	return max(p.floor, p.spread(most/2, most))
 }
 
-// asked returns the time until the next attempt if the plane sent Retry-After. The plane sends it
-// to many machines at the same time, so each one adds a random time of up to an interval.
+// asked returns the delay before the next attempt when the plane sent Retry-After. Many machines get that
+// header at once, so each adds a random delay of up to one interval.
 func (p *pace) asked(after time.Duration) time.Duration {
 	p.failures++
 	return max(p.floor, after+p.spread(0, p.interval))
@@ -95,7 +94,7 @@ func (p *pace) doubt() time.Duration {
 	return revokedGap
 }
 
-// settle returns the longest time that a check waits until the clock is synchronized.
+// settle returns how long a check may wait for the clock to be synchronized.
 func (p *pace) settle() time.Duration {
 	if p.testFloor > 0 {
 		return min(clock.Settle, labGap*p.testFloor)

@@ -51,8 +51,7 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 }
 
-// worker does everything that an answer of the plane requires and that needs the disk or another
-// request.
+// worker does the follow-up work after each check: anything that needs the disk or another request.
 func (l *Loop) worker(ctx context.Context) {
 	said, problem := "", ""
 	state := l.Store.Status()
@@ -87,8 +86,8 @@ func (l *Loop) worker(ctx context.Context) {
 			wctx, cancel := context.WithTimeout(ctx, workBudget)
 			moved, err := l.advance(wctx, client, requests)
 			cancel()
-			// A machine without a valid certificate makes no check. Only the request for another
-			// certificate can then show whether the clock is wrong.
+			// A machine without a valid certificate makes no checks, so only its certificate request can reveal
+			// a wrong clock.
 			if errors.As(err, new(*plane.ClockError)) {
 				l.noteClock(err)
 			}

@@ -1,7 +1,6 @@
-// Package cli implements the commands of agentd: the daemon itself, and the short
-// commands with which a person, or fleet over SSH, installs a credential, shows the
-// status, and stops, starts, updates and removes the agent. They talk to a running agent
-// on its socket mint.sock, and read the disk if none is running.
+// Package cli implements agentd's commands. One runs the daemon. The others install a credential, show the
+// status, and stop, start, update or remove the agent. A person runs them directly, or fleet runs them over
+// SSH. They talk to the running agent through mint.sock, or read the disk if no agent is running.
 package cli
 
 import (
