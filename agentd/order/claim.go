@@ -118,7 +118,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		err = waits(wire.CodeBusy)
 	}
 	if err != nil {
-		r.warn("order "+o.ID+" does not start", err)
+		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
 	r.mu.Lock()
@@ -172,7 +172,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		r.refuse(o.ID, s.claim, err)
 	}
 	if ctx.Err() == nil {
-		r.warn("order "+o.ID+" does not start", err)
+		r.warn("did not start order "+o.ID, err)
 	}
 	r.mu.Lock()
 	delete(r.starting, n)

@@ -56,7 +56,7 @@ func (n Name) MarshalText() ([]byte, error) { return []byte(n.Machine + "/" + n.
 func (n *Name) UnmarshalText(b []byte) error {
 	const split = len("m_") + 26
 	if len(b) <= split || b[split] != '/' || !wire.IsMachineID(string(b[:split])) || !wire.IsOrderID(string(b[split+1:])) {
-		return errors.New("malformed name of an order")
+		return errors.New("malformed order name")
 	}
 	n.Machine, n.ID = string(b[:split]), string(b[split+1:])
 	return nil
@@ -90,13 +90,13 @@ type NotStarted struct {
 	Code  string
 }
 
-func (e *NotStarted) Error() string { return "the order does not start: " + e.Code }
+func (e *NotStarted) Error() string { return "cannot start the order: " + e.Code }
 
 func refused(code string) error { return &NotStarted{wire.OrderRefused, code} }
 func waits(code string) error   { return &NotStarted{wire.OrderWaiting, code} }
 
 // ErrKnown is the error for an order that the machine has already started.
-var ErrKnown = errors.New("the journal knows the order")
+var ErrKnown = errors.New("the order is already in the journal")
 
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
 // created=true. If Open cannot read the file, it returns an error and changes nothing, because the file may

@@ -207,7 +207,7 @@ func (r *Runner) warn(what string, err error) {
 	}
 }
 
-var errTooMany = fmt.Errorf("the plane sent %d orders at once that do not start", maxClaims)
+var errTooMany = fmt.Errorf("the plane sent %d orders in a row that could not be started", maxClaims)
 
 // exchange reports what has changed, and claims orders until there is none that can start. Reports come
 // first, because the plane hands out an order again unless it has heard what happened to that order.
@@ -243,7 +243,7 @@ func (r *Runner) look() (running bool) {
 			running = true
 		}
 	}
-	r.warn("the end of an order is not saved; trying again", r.Journal.Save())
+	r.warn("cannot save the result of an order; trying again", r.Journal.Save())
 	return running
 }
 

@@ -233,7 +233,7 @@ func (c *Client) Material(ctx context.Context, cred credential.Credential, kind 
 	case err != nil:
 		return nil, 0, err
 	case m.Kind != kind || m.Version != version:
-		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the answer contains another material than the requested one"}
+		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the answer does not contain the requested material"}
 	}
 	return m, 0, nil
 }

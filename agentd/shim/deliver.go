@@ -29,7 +29,7 @@ const (
 // writeSize is how many bytes are collected for one write.
 const writeSize = 2 * frame.MaxData
 
-// outbox holds the state of sending to one client.
+// outbox tracks what has been sent to one client.
 type outbox struct {
 	lock chan struct{} // a mutex with a timeout; the channel is full while the lock is held
 

@@ -22,7 +22,7 @@ func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("cannot set the limits of the login: %w", err)
+		return fmt.Errorf("cannot set resource limits: %w", err)
 	}
 	text, err := json.Marshal(limits)
 	cmd.Path, cmd.Args = self, append([]string{self, limitsArg, string(text), cmd.Path}, cmd.Args...)

@@ -119,7 +119,7 @@ func (p *pumps) idleFor(d time.Duration) bool {
 // stop makes the pumps read what is available now, and then end.
 func (p *pumps) stop() {
 	p.mu.Lock()
-	defer p.mu.Unlock() // only after the deadlines are set: a pump that stops removes the deadline of its file
+	defer p.mu.Unlock() // hold the lock while setting the deadlines, because a stopping pump clears its own
 	p.stopping = true
 	for _, f := range p.outs {
 		f.SetReadDeadline(time.Unix(1, 0))

@@ -4,9 +4,8 @@ package shim
 
 import "golang.org/x/sys/unix"
 
-// awaitExit returns when the process has ended but is not reaped. A kqueue reports the exit
-// without reaping. If no kqueue is available, awaitExit returns at once and the caller waits
-// while reaping, as os/exec does.
+// awaitExit returns when the process has exited. It uses a kqueue, which does not reap the process. If no
+// kqueue is available, awaitExit returns at once and the caller waits while reaping, as os/exec does.
 func awaitExit(pid int) {
 	kq, err := unix.Kqueue()
 	if err != nil {

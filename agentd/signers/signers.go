@@ -1,11 +1,11 @@
 // Package signers keeps the public keys whose signatures this machine accepts (R37).
 //
 // There are two lists. The keys in the file `signers` can sign orders, and statements that change the
-// plane's URL or trust roots. The keys in the file `order-signers` can only sign orders. A key that
-// starts nightly jobs from a server can therefore not move the machine to another plane.
+// plane's URL or trust roots. The keys in the file `order-signers` can only sign orders. A key that starts
+// nightly jobs from a server therefore cannot move the machine to another plane.
 //
-// Both files have the format of authorized_keys. Every call reads them again, so that a removed key is
-// no longer accepted. Only commands that run on the machine itself change them.
+// Both files have the format of authorized_keys. Every call reads them again, so that a removed key is no
+// longer accepted. Only commands that run on the machine itself change the files.
 package signers
 
 import (
@@ -148,8 +148,8 @@ func Remove(data string, fingerprints []string) (missing []string, err error) {
 	return missing, nil
 }
 
-// change replaces one list with the result of f. f must either only add keys or only remove keys. If their
-// number stays the same, nothing has changed, and change does not write the file.
+// change replaces one list with the result of f. f must either only add keys or only remove keys. If the
+// number of keys stays the same, the file is not rewritten.
 func change(data string, ordersOnly bool, f func([]wire.Signer) []wire.Signer) error {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {

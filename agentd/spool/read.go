@@ -103,7 +103,7 @@ type Cursor struct {
 	off    int64  // output offset of the next record
 	buf    []byte // bytes of the segment file, beginning at the position pos
 	end    int64  // State.End at the last call of Next
-	bufEnd int64  // State.End when buf was read; bytes beyond it are possibly a partial record
+	bufEnd int64  // State.End when buf was read; bytes beyond it may be a partial record
 	skipTo Position
 }
 
@@ -126,7 +126,7 @@ func (c *Cursor) At() int64 { return c.at }
 func (c *Cursor) SkipTo(to Position) {
 	c.at, c.skipTo = to.Offset, to
 	if to.seg != c.seg {
-		c.Close() // an open file would keep using disk space after it is deleted
+		c.Close() // a deleted file uses disk space for as long as it is open
 	}
 }
 
@@ -171,7 +171,7 @@ func (c *Cursor) open(start int64) error {
 	return nil
 }
 
-// record returns the next bytes of output, at most up to the end of their record.
+// record returns the next bytes of output, stopping at the end of the current record.
 func (c *Cursor) record(limit int) (Chunk, bool, error) {
 	for {
 		if c.off >= c.bufEnd {
@@ -228,7 +228,7 @@ func (c *Cursor) skip(n int64) {
 		c.buf = c.buf[:0]
 		return
 	}
-	// Move the data to the start of the array, so that there is space behind it for reading ahead.
+	// Move the data to the start of the array, so that there is space after it for reading ahead.
 	c.buf = c.buf[:copy(c.buf, c.buf[n:])]
 }
 

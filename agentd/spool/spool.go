@@ -57,13 +57,13 @@ const (
 // more output.
 const MinLimit = 512 << 10
 
-// AckEvery returns after how many bytes of output a client must send an acknowledgement. The value
-// is so small that a command never waits for space while its clients keep up.
+// AckEvery returns how many bytes of output a client may receive between acknowledgements. The value is
+// small enough that a command never waits for space while its clients keep up.
 func (s *Spool) AckEvery() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
 
-// brokenDiskTimeout applies to a spool that is allowed to delete output. If a write fails for
-// another reason than a full disk, Record keeps trying for this time. After that, Record deletes
-// old output, and then discards new output.
+// brokenDiskTimeout applies to a spool that is allowed to delete output. If a write fails for a reason
+// other than a full disk, Record keeps trying for this long. After that, Record deletes old output, and
+// then discards new output.
 const brokenDiskTimeout = 10 * time.Second
 
 type segment struct {
@@ -72,7 +72,7 @@ type segment struct {
 	disk  int64 // length of the file in bytes
 }
 
-// Spool is a spool that this process writes. It is safe for concurrent use.
+// Spool is the writing side of a spool. It is safe for concurrent use.
 type Spool struct {
 	dir     string
 	limit   int64
@@ -86,7 +86,7 @@ type Spool struct {
 	end     int64
 	acked   int64
 	lost    int64
-	waiting int // number of Record calls that wait
+	waiting int // number of blocked Record calls
 	closed  bool
 	stop    chan struct{}
 	broken  time.Time // when writes began to fail; zero after a success
@@ -126,15 +126,14 @@ type Position struct {
 	pos int64 // end of the record in that segment file
 }
 
-// Record appends records of one stream to the spool, without records of another stream between them.
-// Each element of recs begins with Room free bytes, which Record overwrites with the header. At most
-// MaxRecord bytes of data follow them. Record returns how many records it has stored, and the end of
-// the last one.
+// Record appends records of one stream to the spool, as one uninterrupted run. Each element of recs begins
+// with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow the
+// header. Record returns how many records it has stored, and the end of the last one.
 //
-// Record waits until there is room for the first record. There is none while the disk is full, or
-// while the limit is reached and Record is not allowed to delete old output. Close ends the wait with
-// ErrClosed. Record does not wait for room for the other records. It returns instead, so that the
-// caller can deliver what is stored.
+// Record waits until there is room for the first record. There is no room while the disk is full, or while
+// the limit is reached and Record is not allowed to delete old output. Close ends the wait with ErrClosed.
+// Record does not wait for room for the other records. It returns instead, so that the caller can deliver
+// what is stored.
 func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -318,7 +317,7 @@ func (s *Spool) Drop() {
 	s.signal()
 }
 
-// Waiting reports whether a Record call waits for space or for the disk.
+// Waiting reports whether a Record call is waiting for space or for the disk.
 func (s *Spool) Waiting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package sshagent lets sessions use the ssh-agent of a person who is attached.
+// Package sshagent lets sessions use the ssh-agent of an attached client.
 //
 // A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same,
 // so SSH_AUTH_SOCK works again after a reconnect. If several clients lend an ssh-agent, requests go
@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// answerTimeout limits one request. A person may have to confirm it or touch a key.
+	// answerTimeout is the timeout for one request. It leaves time for a person to confirm the request or
+	// touch a hardware key.
 	answerTimeout = 2 * time.Minute
-	// maxPrograms limits the open connections to one socket.
+	// maxPrograms limits the number of open connections to one socket.
 	maxPrograms = 256
 )
 
@@ -77,7 +78,7 @@ func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 	}, nil
 }
 
-// remove removes a lender. After the last one, it closes the socket and returns true.
+// remove removes a lender. If no lender is left, it closes the socket and returns true.
 func (s *Sockets) remove(path string, lender *Lender) (last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +108,7 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 				if err != nil {
 					return
 				}
-				c.Write(s.ask(l, m)) // after an error, the next read fails
+				c.Write(s.ask(l, m)) // a write error makes the next read fail
 			}
 		})
 	}
@@ -155,7 +156,7 @@ func (l *Lender) Serve(client net.Conn) {
 			return
 		case r := <-l.requests:
 			client.SetDeadline(time.Now().Add(answerTimeout))
-			client.Write(r.message) // after an error, the read fails too
+			client.Write(r.message) // a write error makes the read fail too
 			r.answer <- <-answers
 			client.SetDeadline(time.Time{})
 		}

@@ -38,7 +38,7 @@ type entry struct {
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
 	Scope string         // the workspace to which the token is limited, or "" for no limit
-	Login *wire.SSHLogin // can be nil; never changed
+	Login *wire.SSHLogin // may be nil; read-only
 }
 
 // Mint creates a token with the given lifetime. 0 means defaultLifetime.
@@ -62,7 +62,7 @@ func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
 		s.list = append(s.list[:first], s.list[first+1:]...)
 	}
 	if i := slices.IndexFunc(s.list, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
-		e.Login = s.list[i].Login // most logins are equal, so they share their memory
+		e.Login = s.list[i].Login // most tokens have identical login environments, so share one copy
 	}
 	s.list = append(s.list, e)
 	return t, e.until
@@ -103,7 +103,7 @@ func (s *Set) Revoke(scope string) {
 	s.list = slices.DeleteFunc(s.list, func(e entry) bool { return e.Scope == scope })
 }
 
-// RevokeAll revokes all tokens and returns their number.
+// RevokeAll revokes all tokens and returns how many there were.
 func (s *Set) RevokeAll() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

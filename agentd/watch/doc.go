@@ -1,6 +1,6 @@
-// Package watch reports changes in a directory tree of this machine, in order and as the kernel
-// reports them (R35). If events were possibly lost, it says so with an overflow event, and the
-// client must read the tree again.
+// Package watch reports changes in a directory tree of this machine, in order and as the kernel reports
+// them (R35). If events may have been lost, it says so with an overflow event, and the client must read the
+// tree again.
 //
 // On Linux it uses inotify. inotify watches single directories, not trees, and its events
 // ("notices" in this package) name an entry of a watched directory. That leaves three problems.
@@ -10,8 +10,8 @@
 // The package first watches a directory and then lists it:
 //   - An entry that existed before the watch is in the listing. If it has not changed since,
 //     readdir returns it exactly once.
-//   - An entry that was created after the listing has a notice.
-//   - An entry that was created in between is in the listing and also has a notice. This notice is
+//   - An entry that was created after the listing produces a notice.
+//   - An entry that was created in between is in the listing and also produces a notice. This notice is
 //     skipped.
 //
 // Notices are processed after the listing, so the last event for a name is the correct one.
@@ -29,10 +29,10 @@
 //     time, and the kernel queues the notice of a change before it unlocks the parent directory. No
 //     second change could therefore have put another x there without a notice.
 //
-// Paths are opened from the watched directory down, without following symlinks. At each step, the
-// device and inode number are compared with those of the directory that is watched there. The watch
-// keeps the inode in use, so its number cannot be reused. If they differ, the directory was moved,
-// and the kernel sends a notice about that.
+// Paths are opened from the watched directory down, without following symlinks. At each step, the device
+// and inode number are compared with those of the directory that is watched there. The watch keeps the
+// inode in use, so its number cannot be reused. If the numbers differ, the directory was moved, and the
+// kernel sends a notice about that.
 //
 // A directory can be moved into a directory that is not watched yet. When this package finds and
 // watches the directory there, the kernel returns the existing watch, and the old path no longer
@@ -43,9 +43,9 @@
 //
 // A rename with RENAME_EXCHANGE swaps two entries. The kernel reports it as two renames, one in each
 // direction. For files, the package checks whether both names exist. For directories, it reports an
-// overflow and starts again. In every other case, a directory gets the name of another one only after
-// a notice that the other one is gone. If this notice seems to be missing, the package reports an
-// overflow too.
+// overflow and starts again. In every other case, a directory can take over a name only after a notice has
+// reported that the name's previous owner is gone. If this notice seems to be missing, the package reports
+// an overflow too.
 //
 // # Limits
 //

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// maxUnsent limits the events that wait for a reader. maxKept limits the events that were sent
-	// but are kept for a reader that reconnects. maxKept is more than a connection can have in
-	// flight. Both limits are in bytes of encoded events.
+	// maxUnsent limits the events that are waiting for a reader. maxKept limits the events that were sent
+	// but are kept for a reader that reconnects. maxKept is more than a connection can have in flight. Both
+	// limits are in bytes of encoded events.
 	maxUnsent = 2 << 20
 	maxKept   = 4 << 20
 	// lineCost is the memory that an event uses in addition to its bytes.
@@ -92,7 +92,7 @@ func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, e
 	return waited, nil
 }
 
-// end is called after the last event. It ends the wait of a reader that has read everything.
+// end is called after the last event. It wakes a reader that is waiting for more.
 func (e *events) end() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -104,7 +104,7 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 		if err := l.reportEntry(wire.WatchAttributes, n, x.name, dir); err != nil {
 			return err
 		}
-		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // the account possibly has permission now
+		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // the account may have permission now
 			return l.watchMissing(c)
 		}
 	}
@@ -153,9 +153,8 @@ func (l *treeScan) removed(n *node, name string, dir bool) error {
 	return l.reportEntry(wire.WatchRemoved, n, name, dir)
 }
 
-// moved reports that an entry was moved away from its name. If another entry was moved to this name
-// just before, one system call has possibly exchanged the two entries. In that case, both names
-// still exist.
+// moved reports that an entry was moved away from its name. If another entry was moved to this name just
+// before, one system call may have exchanged the two entries. In that case, both names still exist.
 func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) error {
 	dir := x.mask&unix.IN_ISDIR != 0
 	to, paired := l.pair(ctx, x.cookie)

@@ -208,8 +208,8 @@ func (q *queue) remove(i int) {
 	}
 }
 
-// hasStructural reports whether the queue has a structural notice for the name. In that case, the
-// name possibly leads to a different directory now.
+// hasStructural reports whether the queue has a structural notice for the name. In that case, the name may
+// lead to a different directory now.
 func (q *queue) hasStructural(wd int, name string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -226,7 +226,7 @@ func (q *queue) lastQueued() uint64 {
 	return q.taken + uint64(len(q.list)-q.head)
 }
 
-// lastTaken returns the number of the notice that was removed from the queue last.
+// lastTaken returns the number of the most recently dequeued notice.
 func (q *queue) lastTaken() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

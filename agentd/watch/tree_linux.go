@@ -23,13 +23,13 @@ type node struct {
 	dev, ino uint64
 	refused  bool // the client was told that this directory cannot be watched
 	children map[string]*node
-	// listed contains the names that a listing has reported. Notices about the same entries can
-	// still be in the queue, and must not be reported again. `until` is the number of the last
-	// notice that can be such a repetition.
+	// `listed` contains the names that a listing has reported. Notices about the same entries can still be
+	// in the queue, and must not be reported again. `until` is the number of the last notice that can be
+	// such a repetition.
 	listed map[string]bool
 	until  uint64
-	// came is the last entry that was moved into the directory. It is cleared when another entry of
-	// the directory is created, moved or deleted.
+	// `came` is the last entry that was moved into the directory. It is cleared when another entry of the
+	// directory is created, moved or deleted.
 	came arrival
 }
 
@@ -105,9 +105,8 @@ func (l *treeScan) testHook(step string) {
 	}
 }
 
-// interest is the set of events that the kernel reports. Only directories are watched, and they
-// report changes of their entries. Changes of files that were deleted but are still open are
-// excluded.
+// interest is the set of events that the kernel reports. Only directories are watched, and they report
+// changes to their entries. Changes to files that were deleted but are still open are excluded.
 const interest = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MODIFY | unix.IN_CLOSE_WRITE |
 	unix.IN_ATTRIB | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR | unix.IN_EXCL_UNLINK
 
@@ -149,8 +148,8 @@ func (l *treeScan) release() {
 	l.lastDir, l.lastFd = nil, -1
 }
 
-// errMoving means that a directory was moved, or was possibly moved, away from its path in the
-// tree. A notice that is in the queue or about to arrive reports the new path.
+// errMoving means that a directory may have been moved away from its path in the tree. A notice that is in
+// the queue or about to arrive reports the new path.
 var errMoving = errors.New("the directory is being moved")
 
 // open opens a directory of the tree. It follows no symlinks. On each level, it checks that the
@@ -245,11 +244,10 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory has two paths")
 
-// takeOver is called for a directory that is already watched at the path of `owner`, another node.
-// If owner's path no longer leads to the directory, the directory was moved from a watched
-// directory into one that was not watched yet, and the notice about the move is in the queue.
-// takeOver then ends the watch at the old path. Otherwise, the directory has two paths because of a
-// bind mount, and takeOver returns errTwoPaths.
+// takeOver handles a directory that another node, `owner`, already watches. If owner's path no longer leads
+// to the directory, the directory was moved from a watched directory into one that was not watched yet, and
+// the notice about the move is in the queue. takeOver then ends the watch at the old path. Otherwise, the
+// directory has two paths because of a bind mount, and takeOver returns errTwoPaths.
 func (l *treeScan) takeOver(owner *node) error {
 	if owner == l.lastDir {
 		l.release()
@@ -409,8 +407,7 @@ func (l *treeScan) drop(n *node) {
 	}
 }
 
-// watchError explains an error of inotify. If a system limit was reached, it names the limit
-// and its remedy.
+// watchError explains an inotify error. If a system limit was reached, it names the limit and its remedy.
 func watchError(err error, path string) error {
 	switch {
 	case errors.Is(err, unix.ENOSPC):
@@ -426,8 +423,8 @@ func watchError(err error, path string) error {
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
-// limitReached names the limit of inotify "watches" or "instances". A user namespace has its own
-// limit besides that of the system, and the lower one applies.
+// limitReached returns the error for an exhausted inotify limit. `kind` is "watches" or "instances". Both
+// the system and the user namespace set a limit, and the error names the lower one.
 func limitReached(path, kind string) *wire.Refusal {
 	const hint = "raise the limit on that machine with `sysctl %s=NUMBER` (to keep the new limit after a reboot, set it in /etc/sysctl.d too), or watch fewer directories, for example with --shallow"
 	name, lowest, value := "fs.inotify.max_user_"+kind, math.MaxInt, ""

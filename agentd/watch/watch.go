@@ -34,7 +34,7 @@ type Target struct {
 	Dir   *os.File // the open directory; the watch closes it
 	Path  string   // its absolute path, for display
 	Name  string   // watch only this entry; "" means the directory and everything below
-	Real  bool     // it is safe to open Path by name, because no workspace limits the client
+	Real  bool     // Path is safe to open by name, because the client is not confined to a workspace
 	Scope string   // the workspace of the client's token; only a client with the same scope can resume the watch
 
 	Shallow bool // watch only the directory's own entries
@@ -48,7 +48,7 @@ func (t *Target) same(o *Target) bool {
 	return t.Scope == o.Scope && t.Path == o.Path && t.Name == o.Name && t.Shallow == o.Shallow && t.Initial == o.Initial
 }
 
-// overflow is the error that ends a scan because changes were possibly lost. A new scan follows.
+// overflow is the error that ends a scan because changes may have been lost. A new scan follows.
 type overflow struct{ reason string }
 
 func (o overflow) Error() string { return "changes were lost: " + o.reason }
@@ -61,7 +61,7 @@ type Set struct {
 	running sync.WaitGroup
 }
 
-// watch is one watch. Its goroutine adds the changes to events.
+// watch is one running watch. Its goroutine appends each change to the `events` queue.
 type watch struct {
 	target      Target
 	events      *events
@@ -70,9 +70,9 @@ type watch struct {
 	expire      *time.Timer
 }
 
-// Open starts a watch. If `from` is the token of an event of an earlier watch, Open resumes that
-// watch after the event. If this is impossible, Open starts a new watch, which begins with an
-// overflow event. Open closes the target's directory if it fails or resumes a watch.
+// Open starts a watch. If `from` is an event token from an earlier watch, Open resumes that watch just
+// after that event. If this is impossible, Open starts a new watch, which begins with an overflow event.
+// Open closes the target's directory if it fails or resumes a watch.
 func (s *Set) Open(t Target, from string) (*Reader, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,8 +130,7 @@ func (s *Set) resume(t *Target, token string) *Reader {
 	return &Reader{set: s, watch: w, number: reader}
 }
 
-// makeRoom ends the watch that has been without a reader for the longest time, if the limit
-// is reached.
+// makeRoom frees a slot if maxWatches is reached. It ends the watch that has gone longest without a reader.
 func (s *Set) makeRoom() error {
 	if len(s.watches) < maxWatches {
 		return nil

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CopyAttributes copies the extended attributes of a file to the file that will replace it: access
-// control lists, labels and user attributes. It skips attributes that the account is not allowed to
-// set or that the file system does not support.
+// CopyAttributes copies a file's extended attributes (access control lists, labels and user attributes) to
+// the file that will replace it. It skips attributes that the account is not allowed to set or that the
+// file system does not support.
 func CopyAttributes(from, to *os.File) {
 	names := make([]byte, 64<<10) // XATTR_LIST_MAX
 	n, err := unix.Flistxattr(int(from.Fd()), names)

@@ -9,9 +9,9 @@
 //  3. It renames the temporary file to the final name.
 //  4. It flushes the directory (fsync).
 //
-// Only step 3 changes what the name refers to. After a crash before step 3, the old content
-// is still there, and Sweep removes the temporary file. After a power failure between the
-// steps 3 and 4, the name can refer to the old content again. That content is complete, too.
+// Only step 3 changes what the name refers to. After a crash before step 3, the old content is still there,
+// and Sweep removes the temporary file. After a power failure between steps 3 and 4, the name can refer to
+// the old content again. That content is complete, too.
 //
 // The package does not know what the files contain.
 package durable
@@ -28,7 +28,7 @@ import (
 	"syscall"
 )
 
-// tempMark is part of the name of every temporary file, and of no other file.
+// tempMark appears in the name of every temporary file, and in no other file name.
 const tempMark = ".fleet-tmp-"
 
 // WriteFile replaces the content of the file at path, or creates it. It sets the mode before
@@ -147,9 +147,9 @@ func Sweep(dir string) error {
 	return nil
 }
 
-// SweepFile removes the temporary files that remain after a crash during a write of the file at
-// path. Only the program that writes this file can safely call SweepFile. The directory can also
-// contain files of other programs.
+// SweepFile removes the temporary files that interrupted writes to path have left behind. Only the program
+// that writes this file can safely call SweepFile. Unlike Sweep, it is safe in a directory that other
+// programs also use.
 func SweepFile(path string) error {
 	dir, mark := filepath.Dir(path), "."+filepath.Base(path)+tempMark
 	entries, err := os.ReadDir(dir)
@@ -166,11 +166,11 @@ func SweepFile(path string) error {
 	return nil
 }
 
-// ErrNotPrivate is in the chain of the error if other accounts can access a private file.
+// ErrNotPrivate means that other accounts can access a file that should be private.
 var ErrNotPrivate = errors.New("other accounts can access it")
 
-// trusted reports whether only the account uid, or root, can have written the file. Root also
-// trusts the owner of the directory, who could replace the file anyway.
+// trusted reports whether only the account uid, or root, could have written the file. Root also trusts the
+// owner of the directory, who could replace the file anyway.
 func trusted(path string, st fs.FileInfo, uid int) bool {
 	owner := ownerOf(st)
 	if owner == uid || owner == 0 {
@@ -208,7 +208,7 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 	case !trusted(path, st, os.Geteuid()):
 		return nil, fmt.Errorf("%s belongs to another account: %w", path, ErrNotPrivate)
 	}
-	// The additional room lets the last read find the end without growing the buffer.
+	// The extra capacity lets the last read reach EOF without growing the buffer.
 	buf := bytes.NewBuffer(make([]byte, 0, min(st.Size(), max)+bytes.MinRead))
 	if _, err := buf.ReadFrom(io.LimitReader(f, max+1)); err != nil {
 		return nil, err

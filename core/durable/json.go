@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// maxFile limits a state file, in bytes.
+// maxFile limits the size of a state file, in bytes.
 const maxFile = 64 << 20
 
 // ReadJSON reads a private JSON file into v. A missing file is not an error and leaves v
@@ -34,7 +34,7 @@ func ReadJSON(path string, v any) error {
 	return nil
 }
 
-// lockWait is how long an update waits for the update of another process.
+// lockWait is how long an update waits for another process to release the lock.
 const lockWait = 10 * time.Second
 
 // UpdateJSON reads the file into v, calls change(), and writes v back. It holds a lock that all

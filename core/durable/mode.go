@@ -2,7 +2,7 @@ package durable
 
 import "io/fs"
 
-// special maps setuid, setgid and sticky, which have other values in fs.FileMode than in chmod(2).
+// special lists the setuid, setgid and sticky bits, whose values differ between fs.FileMode and chmod(2).
 var special = [...]struct {
 	mode fs.FileMode
 	bit  uint32
@@ -19,7 +19,7 @@ func Permissions(m fs.FileMode) uint32 {
 	return p
 }
 
-// Mode returns the mode for twelve bits of chmod(2). It is the inverse of Permissions.
+// Mode converts chmod(2) permission bits to an fs.FileMode. It is the inverse of Permissions.
 func Mode(p uint32) fs.FileMode {
 	m := fs.FileMode(p & 0o777)
 	for _, s := range special {

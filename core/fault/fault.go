@@ -1,6 +1,6 @@
-// Package fault has the error with which a fleet program exits. The error has a code for programs,
-// a message and a hint for people, and an exit code for scripts. Functions can return any error. At
-// the end, the command line calls Of to get an Error.
+// Package fault defines the error that a fleet program reports when it exits. The error has a code for
+// programs, a message and a hint for people, and an exit code for scripts. Functions can return any error.
+// At the end, the command line calls Of to get an Error.
 //
 // The package does not know what can fail, or who prints the error.
 package fault
@@ -17,7 +17,7 @@ const (
 	OK           = 0
 	Failure      = 1
 	Usage        = 2
-	Partial      = 3 // failed for some of many machines or files
+	Partial      = 3 // failed for some machines or files, but not for all
 	NeedPerson   = 4 // a person must log in or approve
 	NotFound     = 5
 	HostKey      = 6 // host key unknown or changed
@@ -57,9 +57,9 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 	return &c
 }
 
-// SuggestedBy returns the hint for text that fleet did not write, such as "the plane suggests: …".
-// People run the commands in hints, so they must see that a command comes from another computer.
-// The result has one line. It is "" if text is empty.
+// SuggestedBy turns text that fleet did not write into a hint that names its author, such as "the plane
+// suggests: …". People run the commands in hints, so they must see that a command comes from another
+// computer. The result is a single line. It is "" if text is empty.
 func SuggestedBy(who, text string) string {
 	text = strings.Join(strings.Fields(text), " ")
 	if text == "" {

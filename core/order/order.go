@@ -1,11 +1,10 @@
 // Package order encrypts orders for their machines and decrypts them there.
 //
-// An order is a signed text (wire.Order). The workstation encrypts the text and its signature for
-// the machine, so the plane cannot read them. The plane still needs to know which orders are equal,
-// which ones replace each other, and which ones must not run at the same time. For that, it gets
-// digests of the secret values. Each digest is keyed with the machine's audience
-// (Address.Audience), which the plane never learns. The plane therefore cannot find the secret
-// values by computing the digests of likely ones.
+// An order is a signed text (wire.Order). The workstation encrypts the text and its signature for the
+// machine, so the plane cannot read them. The plane still needs to know which orders are equal, which ones
+// replace each other, and which ones must not run at the same time. For that, it gets digests of the secret
+// values. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
+// learns. The plane therefore cannot find the secret values by hashing likely guesses.
 //
 // The package knows neither planes nor SSH.
 package order
@@ -52,8 +51,8 @@ func ParseAddress(s string) (Address, error) {
 
 func (a Address) String() string { return a.Audience + "." + a.Recipient }
 
-// AddressOf returns the text of the address that an agent reports, or "" if the agent is too old
-// for orders.
+// AddressOf returns the address in an agent's identity as a string, or "" if the agent is too old to
+// support orders.
 func AddressOf(id wire.Identity) string {
 	if id.OrderRecipient == "" {
 		return ""
@@ -69,8 +68,8 @@ func (a Address) digest(purpose string, value []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Submission encrypts an order for the machine. text is the signed text of the order. The order
-// must contain this address.
+// Submission encrypts an order for the machine. `text` is the order as it was signed. The order must
+// contain this address.
 func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.Recipient {
 		return nil, errors.New("the order was signed for another address")
@@ -144,7 +143,7 @@ func NewKey() (*Key, error) {
 func ParseKey(s secret.Text) (*Key, error) {
 	id, err := age.ParseX25519Identity(strings.TrimSpace(s.Reveal()))
 	if err != nil {
-		return nil, errors.New("the key for orders is damaged") // the error of age can contain the key
+		return nil, errors.New("the key for orders is damaged") // age's own error might contain the key
 	}
 	return &Key{id}, nil
 }

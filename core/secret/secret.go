@@ -1,7 +1,6 @@
-// Package secret has the types for secrets and their digests. A secret cannot be printed,
-// logged or marshalled by accident, because every such conversion returns the same fixed
-// text. Only Reveal returns the secret, so a search for Reveal finds every place that uses
-// one.
+// Package secret defines the types for secrets and their digests. A secret cannot be printed, logged or
+// marshalled by accident, because every such conversion returns the same fixed text. Only Reveal returns
+// the secret, so a search for Reveal finds every place that uses one.
 //
 // The package does not know who owns a secret or what it gives access to.
 package secret

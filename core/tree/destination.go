@@ -18,7 +18,7 @@ type Destination struct {
 	path    string // the path of the copy, for messages
 	dir     *os.File
 	name    string
-	dirOnly bool   // the caller wrote a slash after the name, so the copy must be a directory
+	dirOnly bool   // the path ended in a slash, so the copy must be a directory
 	as      string // wire.TreeInside or wire.TreeNamed
 }
 
@@ -70,14 +70,14 @@ func (d *Destination) Path() string { return d.path }
 
 // OpenDestination opens the destination of a copy, with the rules of cp(1):
 //
-//   - If the destination path is an existing directory, the copy is stored in it under the name of
-//     the source (base). If this is not a file name, for example ".", the source's content goes
-//     directly into the directory.
+//   - If the destination path is an existing directory, the copy is stored in it under the name of the
+//     source (base). If base is not a file name, for example ".", the source's content goes directly into
+//     the directory.
 //   - If the destination path is a file or does not exist, the copy gets exactly this path. Symbolic
 //     links are followed.
 //
-// The first attempt of a copy can create a directory at the destination path. Later attempts must
-// still treat the path as the first one did, so they pass the result of its method As. The first
+// The first attempt of a copy can create a directory at the destination path. Later attempts must still
+// treat the path as the first one did, so they pass the value that Destination.As returned then. The first
 // attempt passes "".
 func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 	st, err := t.Stat(at)

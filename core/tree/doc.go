@@ -3,37 +3,34 @@
 // One side is the sender and the other one the receiver. Both sides of every copy
 // use this package.
 //
-// The sender reads the directory tree and sends without waiting for answers. A small
-// file is a single frame. The sender announces a large file early, so that the answer
-// of the receiver has usually arrived before the content must be sent. Blocks of large
-// files can also be sent over additional connections. In the code, each connection is
-// called a lane. frame.go describes the frames.
+// The sender reads the directory tree and sends without waiting for answers. A small file is a single
+// frame. The sender announces a large file early, so that the receiver's answer has usually arrived before
+// the content must be sent. Blocks of large files can also be sent over additional connections. In the
+// code, each connection is called a lane. frame.go describes the frames.
 //
 // The package guarantees the following:
 //
-//   - A copy changes nothing outside its destination, and neither side has to trust
-//     the other. The receiver's own caller opens the destination. A frame names a new
-//     file by the number of a directory that the receiver has opened, and by one name.
-//     The name cannot be empty, "." or "..", and it contains no slash and no zero byte.
-//     The receiver creates, opens, renames and removes only such names, relative to
-//     the descriptor of that directory. It never follows a symbolic link, neither one
-//     that existed before nor one that the sender has just created. The frames of the
-//     receiver contain no file names that the sender would open.
+//   - A copy changes nothing outside its destination, and neither side has to trust the other. The
+//     receiver's own caller opens the destination. A frame names a new file by the number of a directory
+//     that the receiver has opened, and by one name. The name cannot be empty, "." or "..", and it contains
+//     no slash and no zero byte. The receiver creates, opens, renames and removes only such names, relative
+//     to the descriptor of that directory. It never follows a symbolic link, neither one that existed
+//     before nor one that the sender has just created. The receiver's frames contain no file names that the
+//     sender would open.
 //   - A file name always refers to the complete old content or to the complete new
 //     content. The receiver writes to a temporary file in the same directory, and
 //     verifies the checksum of each block before it writes the block. It renames the
 //     temporary file after the last block. If this replaces a file, the new file is
 //     flushed to disk before the rename, and gets the old file's mode, owner and
 //     attributes.
-//   - An interrupted copy can continue. The name of a large file's temporary file
-//     depends only on the file, and the temporary file stays unless the disk is full.
-//     The next attempt hashes its blocks, and the sender skips the blocks that are
-//     equal. It therefore does not matter how the last attempt ended. The next attempt
-//     also skips finished files that have the same size and the same modification time
-//     in nanoseconds.
+//   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
+//     temporary file is kept unless the disk is full. The next attempt hashes its blocks, and the sender
+//     skips the blocks that already match. It therefore does not matter how the last attempt ended. The
+//     next attempt also skips finished files that have the same size and the same modification time in
+//     nanoseconds.
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
-//   - A file that changes while the sender reads it is not copied, and is reported.
+//   - The sender skips and reports a file that changes while it is being read.
 //   - Memory use does not depend on the size of the tree. The sender reads directories
 //     in pieces, and limits how far it reads ahead (aheadMost). The receiver limits
 //     how many files and directories the sender can keep open.

@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// Type is the first byte of a frame. It is followed by the length of the payload (four bytes, at
-// most MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds.
-// Modes have the nine permission bits of chmod(2). A "sum" is a checksum with 32 bytes. Both sides
-// agree on its algorithm before the copy starts (see Sum).
+// Type is the first byte of a frame. It is followed by the length of the payload (four bytes, at most
+// MaxPayload) and the payload. All numbers are big-endian. Times are in Unix nanoseconds. Modes have the
+// nine permission bits of chmod(2). A "sum" is a 32-byte checksum. Both sides agree on its algorithm before
+// the copy starts (see Sum).
 type Type byte
 
 // The sender sends these frames. It numbers the directories from 1, and separately the large files
@@ -170,7 +170,7 @@ func (f linkFrame) append(b []byte) []byte {
 	return finish(append(append(b, f.name...), f.target...), at)
 }
 
-// smallFrame is the payload of Small. content is valid until the next frame.
+// smallFrame is the payload of Small. `content` is valid until the next frame is read.
 type smallFrame struct {
 	dir     uint32
 	mode    uint32
@@ -347,7 +347,7 @@ func parseLink(p []byte) (l linkFrame, err error) {
 		return l, err
 	}
 	if l.target == "" || len(l.target) > maxTarget || strings.ContainsRune(l.target, 0) {
-		return l, malformed("invalid target %q of a symbolic link", l.target)
+		return l, malformed("invalid symbolic link target %q", l.target)
 	}
 	return l, nil
 }
@@ -398,7 +398,7 @@ func checkName(dir uint32, name string) error {
 	case dir == 0 && name == "":
 		return nil
 	case dir == 0:
-		return malformed("the sender sent the name %q for the destination, which only the receiver may choose", name)
+		return malformed("the sender named the destination %q, but only the receiver may choose that name", name)
 	case name == "" || name == "." || name == ".." || len(name) > maxName || strings.ContainsAny(name, "/\x00"):
 		return malformed("%q is not a file name", name)
 	}

@@ -10,14 +10,13 @@ import (
 )
 
 const (
-	// stallTimeout is how long a lane waits for data from the other side. A write can take twice as
-	// long.
+	// stallTimeout is how long a lane waits for data from the other side. A write is allowed twice as long.
 	stallTimeout = 60 * time.Second
 	// beat is the interval at which a side sends a Noop if it has nothing else to send.
 	beat = 15 * time.Second
 	// laneBuffer is how many bytes can wait to be sent in one lane.
 	laneBuffer = 1 << 20
-	// gathered is how many bytes of small frames are sent together.
+	// gathered is how many bytes of small frames accumulate before they are sent together.
 	gathered = 32 << 10
 	// MaxLanes limits the additional connections of one copy.
 	MaxLanes = 16
@@ -33,7 +32,7 @@ type lane struct {
 
 	mu    sync.Mutex
 	moved *sync.Cond // broadcast when any field below changes
-	buf   []byte     // frames that wait to be sent
+	buf   []byte     // frames waiting to be sent
 	held  bool       // buf is not sent until more is added or flush is called
 	spare []byte     // the buffer that was sent last, for reuse
 	ended bool       // close was called
@@ -82,8 +81,8 @@ func (l *lane) flush() {
 	}
 }
 
-// append adds a frame to the buffer. If the buffer is then shorter than the given size in bytes, it
-// is not sent until more frames are added or flush is called.
+// append adds a frame to the buffer. If the buffer is then shorter than `enough` bytes, it is not sent
+// until more frames are added or flush is called.
 func (l *lane) append(frame func([]byte) []byte, enough int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +103,7 @@ func (l *lane) append(frame func([]byte) []byte, enough int) error {
 	return nil
 }
 
-// waiting returns how many bytes wait to be sent.
+// waiting returns how many bytes are waiting to be sent.
 func (l *lane) waiting() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

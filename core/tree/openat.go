@@ -56,17 +56,17 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 	return file, st, nil
 }
 
-// readSmallAt reads a whole regular file. The caller passes the status that the file had when the
-// sender found it. The buffer must be at least one byte larger than the file, so that growth is
-// noticed. System calls are most of the cost of copying many small files, so this function makes as
-// few as possible. An os.File would make three more.
+// readSmallAt reads a whole regular file. `was` is the stat result from when the sender found the file. The
+// buffer must be at least one byte larger than the file, so that growth is noticed. System calls are most
+// of the cost of copying many small files, so this function makes as few as possible. An os.File would make
+// three more.
 func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
 	fd, err := openFD(dir, name, unix.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer unix.Close(fd)
-	for range 2 { // the first attempt fails if the file has changed since the sender found it; the second one can then succeed
+	for range 2 { // retry once, in case the file has changed since the sender found it
 		n, err := readAll(fd, buf, was.Size)
 		var now unix.Stat_t
 		if err := retry(func() error { return unix.Fstat(fd, &now) }); err != nil {

@@ -41,7 +41,7 @@ func placeLink(dir *os.File, name, target string, mtime int64) error {
 	if err := symlinkAt(dir, tmp, target); err != nil {
 		return err
 	}
-	setTimeAt(dir, tmp, mtime) // ignore the error: some file systems do not store times of links
+	setTimeAt(dir, tmp, mtime) // ignore the error: some file systems do not store timestamps for links
 	if err := renameAt(dir, tmp, name); err != nil {
 		removeAt(dir, tmp)
 		return err
@@ -90,7 +90,7 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 	if err = writeAll(fd, f.content); err == nil {
 		err = d.permit(fd, f.mode)
 	}
-	if closed := unix.Close(fd); err == nil && closed != unix.EINTR { // after EINTR, the descriptor is closed too
+	if closed := unix.Close(fd); err == nil && closed != unix.EINTR { // the descriptor is closed even after EINTR
 		err = closed
 	}
 	if err == nil {
@@ -109,7 +109,7 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 // directory's default ACL can remove bits. The same bits are removed from every file with this mode
 // in the directory, so permit checks only the first such file.
 func (d *inDir) permit(fd int, mode uint32) error {
-	const whole, less = 1 << 30, 1 << 31 // d.made is a mode and one of these flags: new files get all bits of the mode, or fewer
+	const whole, less = 1 << 30, 1 << 31 // flags stored with the mode in d.made: whether new files get all mode bits or lose some
 	made := d.made.Load()
 	if made != mode|whole && made != mode|less {
 		var st unix.Stat_t
@@ -146,7 +146,7 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 		}
 	}
 	if mode != 0o600 || old != nil {
-		// The mode is set after the call of own(), because changing the owner clears setuid.
+		// The mode is set after own(), because changing the owner clears setuid.
 		if err := file.Chmod(durable.Mode(mode)); err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ const (
 // ReceiveOptions are the options of a Receiver.
 type ReceiveOptions struct {
 	Sum       Sum  // must be the same as the sender's
-	Recursive bool // accepts directories and symbolic links too
+	Recursive bool // accept directories and symbolic links too
 	// Again is true if an earlier attempt of this copy was interrupted. Large files that
 	// exist with the right size and time are then not copied again.
 	Again bool
@@ -50,7 +50,7 @@ type Receiver struct {
 	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
 
 	// Only the goroutine of Run uses these fields.
-	batch  []smallJob      // small files that were not given to a writer yet
+	batch  []smallJob      // small files that have not been given to a writer yet
 	work   chan []smallJob // small files for the writers
 	blocks chan blockJob   // blocks from the main lane, for the writers
 	frames chan []byte     // free buffers for Block frames
@@ -62,7 +62,7 @@ type Receiver struct {
 	files    map[uint32]*inFile
 	lastDir  uint32 // the highest directory number so far
 	lastFile uint32
-	began    bool  // the entry of directory 0 has arrived
+	began    bool  // the top-level entry (in directory 0) has arrived
 	wanted   bool  // WantsLanes was called
 	over     bool  // the sender has sent everything, or the copy has failed
 	fatal    error // why this side ended the copy
@@ -88,7 +88,7 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.over || r.fatal != nil || r.ctx.Err() != nil || len(r.lanes) >= MaxLanes {
-		return errors.New("the copy accepts no further connection")
+		return errors.New("the copy accepts no further connections")
 	}
 	l := newLane(r.ctx, conn)
 	r.lanes = append(r.lanes, l)
@@ -111,8 +111,8 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 	return nil
 }
 
-// lost handles an error of an additional connection or a writer. It ends the copy, unless all files
-// are already finished.
+// lost handles an error from an additional connection or a writer. It ends the copy, unless all files are
+// already finished.
 func (r *Receiver) lost(err error) {
 	r.mu.Lock()
 	over := r.over && len(r.files) == 0
@@ -230,7 +230,7 @@ func (r *Receiver) receive() error {
 	}
 }
 
-// finish waits for the remaining blocks of the lanes and for the writers.
+// finish waits until the remaining blocks have arrived on all lanes and the writers are done.
 func (r *Receiver) finish() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -281,7 +281,7 @@ func (r *Receiver) handle(t Type, p []byte) error {
 	case Trouble:
 		var problem Problem
 		if err := json.Unmarshal(p, &problem); err != nil {
-			return malformed("problem is not JSON")
+			return malformed("problem report is not JSON")
 		}
 		r.trouble(problem)
 		return nil

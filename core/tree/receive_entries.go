@@ -28,7 +28,7 @@ type inDir struct {
 	fresh bool          // this attempt created the directory, so it contains nothing but this copy
 	left  int           // number of entries that are not finished
 	up    bool          // the sender has sent all entries
-	made  atomic.Uint32 // the last mode that permit checked here, and whether new files get all of its bits
+	made  atomic.Uint32 // the last mode that permit() checked here, and whether new files get all of its bits
 }
 
 // parent returns the directory with the number id, and the name for a new entry in it. In directory
@@ -50,7 +50,7 @@ func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 	return d, r.dst.name, nil
 }
 
-// maxPath limits the path of a directory in messages, in bytes. The sender can nest directories
+// maxPath limits the length of a directory path in messages, in bytes. The sender can nest directories
 // deeper than any path that the system accepts.
 const maxPath = 4096
 
@@ -118,8 +118,8 @@ func (r *Receiver) dir(p []byte) error {
 	return nil
 }
 
-// makeDir creates a directory, or opens the existing one. A new directory is writable for its owner
-// until the copy has filled it. makeDir also reports whether the directory existed before the copy.
+// makeDir creates a directory, or opens the existing one. A new directory is writable by its owner until
+// the copy has filled it. makeDir also reports whether the directory existed before the copy.
 func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, kept bool, err error) {
 	err = mkdirAt(up, name, 0o700)
 	if err != nil && !errors.Is(err, unix.EEXIST) {
@@ -137,7 +137,7 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 		}
 		return fd, false, nil
 	}
-	if r.o.Again { // an earlier attempt has possibly created it
+	if r.o.Again { // an earlier attempt may have created it
 		st, err := statFile(fd)
 		if perm := permOf(st) & 0o777; err == nil && (perm == mode || perm == mode|0o700) {
 			return fd, false, permitDir(fd, mode|0o700)
@@ -297,7 +297,7 @@ type smallJob struct {
 	buf  *[]byte // holds the content; belongs to bytePool
 }
 
-// placeSmall writes a small file and counts it.
+// placeSmall writes a small file and adds it to the result.
 func (r *Receiver) placeSmall(j smallJob) error {
 	var err error
 	if r.o.Sum.of(j.f.content) != j.f.sum {
@@ -326,8 +326,8 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	return err
 }
 
-// leaves counts an entry of a directory as finished. If it returns true, this was the last
-// entry, and the caller must call closeDir. The caller holds r.mu.
+// leaves marks one directory entry as finished. If it returns true, this was the last entry, and the caller
+// must call closeDir. The caller holds r.mu.
 func (r *Receiver) leaves(d *inDir) bool {
 	d.left--
 	r.settled.Broadcast()
@@ -339,7 +339,7 @@ func (r *Receiver) leaves(d *inDir) bool {
 	return true
 }
 
-// tempName is the start of the names of temporary files.
+// tempName is the prefix of temporary file names.
 const tempName = ".fleet-tmp-"
 
 func randomName() string {

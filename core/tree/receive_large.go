@@ -19,8 +19,7 @@ const (
 	// worthKeeping is the minimum size in bytes of an incomplete file that is kept for the next
 	// attempt.
 	worthKeeping = 1 << 20
-	// lanesFrom is the minimum size in bytes of a file that is copied faster over additional
-	// connections.
+	// lanesFrom is the file size, in bytes, from which additional connections speed up a copy.
 	lanesFrom = 4 << 20
 	page      = 4 << 10
 	// writeAtOnce is how many bytes one system call writes. For a write of this size, Linux takes
@@ -41,9 +40,9 @@ type inFile struct {
 	file    *os.File
 	count   int64           // number of blocks
 	there   int64           // number of blocks that an earlier attempt left
-	hashed  int64           // the sender has the hashes of all existing blocks before this block
-	next    int64           // all blocks before this block are finished
-	ahead   map[int64]int64 // ranges above next that are finished: first block → count
+	hashed  int64           // hashes were sent for all existing blocks below this index
+	next    int64           // all blocks below this index are finished
+	ahead   map[int64]int64 // finished ranges beyond `next`: first block → count
 	written int64           // bytes that this attempt has written
 	kept    int64           // bytes that an earlier attempt had written
 	busy    int             // number of blocks that are being written now
@@ -224,7 +223,7 @@ type blockJob struct {
 	f     *inFile
 	index int64
 	sum   [hashLen]byte
-	data  []byte // the content of the block, as a part of frame
+	data  []byte // the content of the block; a subslice of `frame`
 	frame []byte // the payload of the Block frame
 }
 
@@ -239,8 +238,7 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f := r.files[id]
-	// If the file has failed, the block is ignored. The sender possibly does not know yet that the
-	// file has failed.
+	// Ignore blocks of a failed file. The sender may not have heard of the failure yet.
 	if r.fatal != nil || f == nil && id <= r.lastFile || f != nil && (f.bad != nil || f.dropped) {
 		return j, nil
 	}
@@ -341,8 +339,8 @@ func (r *Receiver) write(j blockJob) error {
 	return r.ack()
 }
 
-// write writes a block. If the source has holes, write skips pages of zeros, so that the copy has
-// holes too. It skips nothing in blocks that an earlier attempt has possibly written.
+// write writes a block. If the source has holes, write skips pages of zeros, so that the copy has holes
+// too. It skips nothing in blocks that an earlier attempt may have written.
 func (f *inFile) write(index int64, data []byte) error {
 	at := index * BlockSize
 	holes := f.sparse && index >= f.there
@@ -369,7 +367,7 @@ var zeros [BlockSize]byte
 
 func isZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
 
-// done counts blocks as finished. The caller holds Receiver.mu.
+// done marks a range of blocks as finished. The caller holds Receiver.mu.
 func (f *inFile) done(first, count int64) error {
 	if _, twice := f.ahead[first]; twice || first < f.next {
 		return malformed("block %d arrived twice", first)
@@ -410,7 +408,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	}
 	there := f.there
 	r.mu.Unlock()
-	if t == Hole { // an earlier attempt has possibly written other data there, so write zeros
+	if t == Hole { // an earlier attempt may have written other data there, so write zeros
 		block := make([]byte, BlockSize)
 		for i := first; i < min(first+count, there); i++ {
 			b := block[:f.length(i)]
@@ -513,7 +511,7 @@ func (r *Receiver) settle(f *inFile) error {
 
 // place gives a complete file its final name.
 func (f *inFile) place() error {
-	if err := f.file.Truncate(f.size); err != nil { // creates a hole at the end
+	if err := f.file.Truncate(f.size); err != nil { // extends the file if it ends in a hole
 		return err
 	}
 	old, err := replaceable(f.dir.fd, f.to)

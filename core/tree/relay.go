@@ -118,7 +118,7 @@ func (y *relaying) fromReceiver(t Type, p []byte) error {
 func (y *relaying) trouble(p []byte) error {
 	var problem Problem
 	if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
-		return malformed("problem is not JSON")
+		return malformed("problem report is not JSON")
 	}
 	if y.o.Trouble != nil {
 		y.o.Trouble(problem)

@@ -9,25 +9,24 @@ import (
 // Problem is a file or directory that was not copied, and the reason.
 type Problem = wire.CopyProblem
 
-// Result is the result of a copy, as the receiver counts it.
+// Result holds the totals of a copy, as reported by the receiver.
 type Result struct {
 	Files       int64 `json:"files"`
 	Directories int64 `json:"directories"`
 	Links       int64 `json:"links"`
-	Bytes       int64 `json:"bytes"` // content of the finished files
+	Bytes       int64 `json:"bytes"` // total size of the finished files
 	Kept        int64 `json:"kept"`  // the part of Bytes that an earlier attempt had copied
 	// Error is the reason if the copy ended early, and nil otherwise.
 	Error *wire.ErrorDetail `json:"error,omitempty"`
 }
 
-// failure returns Error as a Go error. It leaves out the hint. The receiver on the other computer
-// wrote that hint, and a person would take it for advice of fleet.
+// failure returns Error as a Go error. It drops the hint, because the remote receiver wrote it and a person
+// could mistake it for fleet's own advice.
 func (r *Result) failure() error {
 	return &wire.Refusal{Code: r.Error.Code, Msg: r.Error.Message}
 }
 
-// refusal adds a code and a message to an error about a file. The message contains the given path
-// of the file.
+// refusal converts a file error to a wire.Refusal whose message names the path `at`.
 func refusal(err error, at string) *wire.Refusal {
 	if errors.Is(err, errNotRegular) {
 		return wire.Refuse(wire.CodeNotAFile, "%s: %s", at, errNotRegular)

@@ -28,8 +28,8 @@ const (
 	aheadLarge = 16
 	// namesAtOnce is how many names of a directory are read at a time.
 	namesAtOnce = 512
-	// maxDepth limits the depth of the tree, because the sender keeps every directory open until it
-	// has sent everything below it.
+	// maxDepth limits the depth of the tree, because the sender keeps every directory open until its whole
+	// subtree is sent.
 	maxDepth = 1024
 	// resultDelay is how long the sender waits for the receiver's result after an additional
 	// connection has ended.
@@ -61,7 +61,7 @@ type Sender struct {
 	wg   sync.WaitGroup // waits for the goroutines that read from the lanes
 
 	queue    chan item     // items that walk has found, for Run
-	large    chan struct{} // holds one element for each announced large file, and so limits their number
+	large    chan struct{} // a semaphore that limits the number of announced large files
 	lastDir  uint32        // the highest directory number so far
 	lastFile uint32
 	wanted   bool // WantsLanes was called
@@ -69,7 +69,7 @@ type Sender struct {
 	mu     sync.Mutex
 	lanes  []*lane             // the first one is the main lane
 	open   map[uint32]*outFile // announced large files, by number
-	result *Result             // nil: the receiver has not sent it yet
+	result *Result             // nil until the receiver has sent its result
 }
 
 // NewSender returns a Sender for the receiver at the other end of the connection. The copy ends
@@ -87,7 +87,7 @@ func (s *Sender) AddLane(conn net.Conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil || s.result != nil || len(s.lanes) > MaxLanes {
-		return errors.New("the copy accepts no further connection")
+		return errors.New("the copy accepts no further connections")
 	}
 	l := newLane(s.ctx, conn)
 	s.lanes = append(s.lanes, l)
@@ -97,8 +97,8 @@ func (s *Sender) AddLane(conn net.Conn) error {
 			if err == nil && t == Noop {
 				continue
 			}
-			// The receiver closes all connections at the end of a copy, so its result possibly
-			// still arrives on the main connection.
+			// The receiver closes all connections at the end of a copy, so its result may still arrive on
+			// the main connection.
 			select {
 			case <-s.ctx.Done():
 			case <-time.After(resultDelay):
@@ -164,7 +164,7 @@ func (s *Sender) items() iter.Seq[item] {
 	}
 }
 
-// listen reads the frames of the receiver.
+// listen reads the frames from the receiver.
 func (s *Sender) listen() {
 	for {
 		t, p, err := s.main.Next()
@@ -232,7 +232,7 @@ func (s *Sender) hear(t Type, p []byte) error {
 	case Trouble:
 		var problem Problem
 		if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
-			return malformed("problem is not JSON")
+			return malformed("problem report is not JSON")
 		}
 		s.tell(problem)
 		return nil
@@ -262,8 +262,8 @@ func (s *Sender) skip(path string, err error) error {
 	return s.main.put(func(b []byte) []byte { return appendJSON(b, Trouble, p) })
 }
 
-// item is an element of the queue between walk and Run. Run sends the items in their order. The
-// method release is always called, even if the item was not sent.
+// item is an element of the queue between walk and Run. Run sends the items in order. release() is always
+// called, even if the item was not sent.
 type item interface {
 	send(s *Sender) error
 	release()
@@ -402,9 +402,9 @@ func (l *leaving) send(s *Sender) error {
 	return s.main.put(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
 }
 
-// regular queues a regular file. It announces a large file first. In a later attempt it announces
-// every file, so that the receiver can skip the files that it already has. d is nil if the file is
-// the source itself.
+// regular queues a regular file. A large file is announced before it is queued. When a copy is resumed,
+// every file is announced, so that the receiver can skip the files that it already has. d is nil if the
+// file is the source itself.
 func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	if d != nil && st.Size <= MaxSmall && !s.o.Again {
 		if d.found = append(d.found, smallFile{name, st}); len(d.found) < handful {

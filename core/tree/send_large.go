@@ -29,7 +29,7 @@ type outFile struct {
 	answered bool   // the receiver has answered
 	there    int64  // number of blocks that the receiver has from an earlier attempt
 	wanted   int64  // the last Ask requested the hashes of the blocks from haveFrom to wanted-1
-	haveFrom int64  // number of the block to which the first stored hash belongs
+	haveFrom int64  // index of the first block whose hash is in `have`
 	have     []byte // hashes of the receiver's blocks, one after the other
 }
 
@@ -132,8 +132,8 @@ func (s *Sender) content(o *outFile) error {
 	return err
 }
 
-// job is a block to send. If compare is true, the receiver already has content for this block, and
-// have is the hash of that content.
+// job is a block to send. If `compare` is true, the receiver already has content for this block, and `have`
+// is the hash of that content.
 type job struct {
 	index   int64
 	compare bool
@@ -161,7 +161,7 @@ func (s *Sender) work(o *outFile, j job, buf []byte) error {
 	return err
 }
 
-// least returns the lane with the fewest bytes that wait to be sent.
+// least returns the lane with the fewest bytes waiting to be sent.
 func (s *Sender) least() *lane {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,8 +174,8 @@ func (s *Sender) least() *lane {
 	return best
 }
 
-// fetch requests the hashes of the receiver's blocks, from the block with this index on, unless
-// they have arrived already.
+// fetch requests the hashes of the receiver's blocks, starting at `index`, unless the sender already has
+// that block's hash.
 func (s *Sender) fetch(ctx context.Context, o *outFile, index int64) error {
 	s.mu.Lock()
 	if index < o.haveFrom+int64(len(o.have)/hashLen) && index >= o.haveFrom && o.wanted > index {

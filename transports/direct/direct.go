@@ -66,9 +66,8 @@ func network(family string) (string, error) {
 	return "", fmt.Errorf("%w address family %q", sdk.ErrInvalid, family)
 }
 
-// withMeaning wraps an error of a dial so that errors.Is recognizes the kind of failure:
-// fs.ErrNotExist for a host name that does not exist, context.DeadlineExceeded for a timeout, and
-// sdk.ErrUnreachable otherwise.
+// withMeaning wraps a dial error so that errors.Is recognizes the kind of failure: fs.ErrNotExist for a
+// host name that does not exist, context.DeadlineExceeded for a timeout, and sdk.ErrUnreachable otherwise.
 func withMeaning(err error) error {
 	var dns *net.DNSError
 	var timeout net.Error

@@ -22,12 +22,12 @@ type program struct {
 	command string
 	cmd     *exec.Cmd
 	exited  chan struct{} // closed after the program has ended
-	state   error         // how the program ended; valid after the channel exited is closed
-	said    chan struct{} // closed after the program's standard error was read to its end
+	state   error         // how the program ended; valid after `exited` is closed
+	said    chan struct{} // closed when the program's standard error reaches EOF
 
 	mu   sync.Mutex
 	last string // last line on standard error
-	hung bool   // hangUp was called, so the end of the program is not reported
+	hung bool   // hangUp was called, so the program's exit is not reported
 }
 
 // start starts the command with the person's shell, as ssh does. The program's standard
@@ -144,7 +144,7 @@ func connOf(oob []byte) (net.Conn, error) {
 	return conn, nil
 }
 
-// maxLine is the maximum length, in bytes, of the program's last line in an error.
+// maxLine is how many bytes of the program's last line an error message quotes.
 const maxLine = 300
 
 // p.listen sends the program's standard error to the host process, and stores the last line for

@@ -34,9 +34,9 @@ const (
 	// do so within this time. If the program works, the wait is usually short, because an SSH
 	// server sends its version at once.
 	silence = time.Second
-	// endTime is how long to wait for the end of a program that has closed its output.
+	// endTime is how long to wait for a program to exit after it has closed its output.
 	endTime = time.Second
-	// hangupTime is how long to wait for the end of a program after SIGHUP.
+	// hangupTime is how long to wait for a program to exit after SIGHUP.
 	hangupTime = 300 * time.Millisecond
 )
 

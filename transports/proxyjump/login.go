@@ -32,8 +32,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 		HostKeyAlgorithms: algorithms,
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
 			first.Do(func() { close(keyed) })
-			// The host process can ask a person whether to accept the key, which takes time.
-			// Only the time limit of the whole dial applies to this call, not loginTime.
+			// The host process may ask a person whether to accept the key, which takes time. Only the time
+			// limit of the whole dial applies to this call, not loginTime.
 			err := r.th.VerifyHostKey(ctx, hop.ID, key.Marshal(), address(hop))
 			second.Do(func() { close(judged) })
 			return err

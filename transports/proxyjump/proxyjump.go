@@ -94,8 +94,8 @@ func (r *route) dial(ctx context.Context, target sdk.Target) (conn net.Conn, at 
 			}
 			return err
 		}, func(err error) bool {
-			// Try again only if the server hung up and no ProxyCommand made the connection. When
-			// a ProxyCommand ends, the host process is told so and considers the hop lost.
+			// Try again only if the server hung up and the connection did not come from a ProxyCommand.
+			// When a ProxyCommand ends, the host process is told so and considers the hop lost.
 			hung := new(sshlogin.HungUp)
 			return errors.As(err, &hung) && (i > 0 || target.Proxy.Command == "")
 		}, func(err error) {
@@ -129,9 +129,9 @@ func (t *Transport) first(ctx context.Context, th sdk.TransportHost, target sdk.
 }
 
 const (
-	// connectTime limits connecting to a hop if no ConnectTimeout is configured.
+	// connectTime is the timeout for connecting to a hop if no ConnectTimeout is configured.
 	connectTime = 20 * time.Second
-	// loginTime limits the login. It is long, because some hardware keys wait until the person
+	// loginTime is the timeout for a login. It is long, because some hardware keys wait until the person
 	// touches them.
 	loginTime = 60 * time.Second
 )
@@ -143,7 +143,7 @@ func patience(hop sdk.Hop) time.Duration {
 	return connectTime
 }
 
-// through() connects to the next hop. client is the SSH connection to the jump host before it.
+// through() connects to the next hop by way of `client`, the SSH connection to the previous jump host.
 func through(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience(next), fmt.Errorf("no answer in %s", patience(next)))
 	defer cancel()

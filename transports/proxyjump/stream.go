@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// route has the SSH connections to the jump hosts of one stream, the first jump host first.
+// route holds the SSH connections to one stream's jump hosts, in hop order.
 type route struct {
 	th        sdk.TransportHost
 	transport *Transport
@@ -132,7 +132,7 @@ func (s *stream) Close() error {
 	return err
 }
 
-// maxReason is the maximum length of a reason, in bytes.
+// maxReason is the length, in bytes, at which oneLine truncates a text.
 const maxReason = 500
 
 // oneLine returns text from a server as one printable line.
