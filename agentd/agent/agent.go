@@ -244,13 +244,13 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Log.Info("stopped; the process keeps running and sends nothing, because the service manager would start it again")
 				continue
 			}
-			a.Log.Info("agentd exits", "reason", next.reason)
+			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
 		case actionRestart:
 			a.pauseOrders()
 			checks.stop(a.Log, next.reason)
 			a.Trial = next.trial
-			a.Log.Info("agentd restarts", "reason", next.reason)
+			a.Log.Info("agentd is restarting", "reason", next.reason)
 			return ErrHandoff
 		}
 	}
@@ -431,7 +431,7 @@ func (a *Agent) writeFacts() {
 		return
 	}
 	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, place.FactsFile), append(b, '\n'), 0o600); err != nil {
-		a.Log.Warn("cannot write the file with the clock offset for the probes", "error", err)
+		a.Log.Warn("cannot save the clock offset for the probes", "error", err)
 	}
 	// Return unused memory to the operating system, because agentd is idle most of the time.
 	debug.FreeOSMemory()

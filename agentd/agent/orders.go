@@ -48,7 +48,7 @@ func (a *Agent) openJournal(ctx context.Context) *order.Journal {
 		j, created, err := order.Open(order.Disk(filepath.Join(a.Dirs.Data, place.OrdersFile)))
 		if err == nil {
 			if created {
-				a.Log.Info("created a new journal of orders; this machine refuses all orders that were submitted before")
+				a.Log.Info("created a new journal of orders; this machine refuses all orders submitted before now")
 			}
 			a.setOrdersError(nil)
 			return j
@@ -73,7 +73,7 @@ func (a *Agent) setOrdersError(err error) {
 	}
 	msg := err.Error()
 	if old := a.ordersErr.Swap(&msg); old == nil || *old != msg {
-		a.Log.Error("this machine runs no orders", "error", err)
+		a.Log.Error("this machine cannot run orders", "error", err)
 		a.probes.Recheck()
 	}
 }
@@ -156,7 +156,7 @@ type orderSessions struct {
 func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	kept, unusable := login.Kept(s.data)
 	if unusable != nil {
-		s.sessions.Log.Warn("an order starts without the variables of a login; fleet install stores them again", "error", unusable)
+		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
 	}
 	ctx = login.With(ctx, kept)
 	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}

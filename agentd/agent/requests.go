@@ -126,7 +126,7 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 	}
 	a.Log.Info("uploaded the log at the plane's request")
 	if err := durable.WriteFile(note, []byte(value), 0o600); err != nil {
-		a.Log.Warn("cannot record that the request for the log is answered", "error", err)
+		a.Log.Warn("cannot record that the log request was answered", "error", err)
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ type enrolling struct {
 	account  account.Account
 	signers  artifact.Signers
 	proxy    proxyPlan
-	deleted  string // the ID of the installed machine, if the plane says that it was deleted
+	deleted  string // ID of the installed machine if the plane reports it as deleted, otherwise ""
 	doc      enrollDoc
 }
 
@@ -195,7 +195,7 @@ func (e *enrolling) printResult() error {
 func (e *enrolling) locate() error {
 	e.scope = place.User
 	if e.account.UID == 0 {
-		e.scope = place.System // a user-scope service of root might run only while root is logged in
+		e.scope = place.System // root's user-scope services might run only while root is logged in
 	}
 	var err error
 	if d := e.String("data"); d != "" {
@@ -221,8 +221,8 @@ func (e *enrolling) locate() error {
 	return makeData(e.dirs.Data)
 }
 
-// artifactSigners returns the file with the keys that verify artifacts. The default is the file of
-// an earlier install.
+// artifactSigners returns the path of the key file that verifies artifacts. It defaults to the file that an
+// earlier install stored.
 func (e *enrolling) artifactSigners() string {
 	return cmp.Or(e.String("artifact-signers"), filepath.Join(e.dirs.Data, enroll.SignersFile))
 }
@@ -275,8 +275,8 @@ func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	return keys.Format(), nil
 }
 
-// writeSigners stores the keys whose signed statements this machine accepts. nil
-// keeps the stored ones.
+// writeSigners stores the keys whose signed statements this machine accepts. If `keys` is nil, the stored keys
+// are left unchanged.
 func (e *enrolling) writeSigners(keys []byte) error {
 	file := filepath.Join(e.dirs.Data, credential.SignersFile)
 	if keys == nil {
@@ -284,10 +284,10 @@ func (e *enrolling) writeSigners(keys []byte) error {
 			e.Notef("this machine keeps its signers (%s); --signers FILE replaces them", have)
 			return nil
 		}
-		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate of the plane")
+		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
 		return nil
 	}
-	// Also remove the keys that can sign only orders, because the replaced signers added them.
+	// Also remove the orders-only keys, because they were added by the signers that are being replaced.
 	err := durable.Remove(filepath.Join(e.dirs.Data, place.OrderSignersFile))
 	if err == nil {
 		err = durable.WriteFile(file, keys, 0o600)
@@ -311,8 +311,8 @@ func (e *enrolling) lock() (func(), error) {
 	return func() { f.Close() }, nil
 }
 
-// lockError explains an error of flock(2). Only EWOULDBLOCK means that another process has the
-// lock. Other errors have other causes: for example, some network file systems do not support locks.
+// lockError explains a flock(2) error. Only EWOULDBLOCK means that another process holds the lock. The call can
+// also fail because the file system, such as a network mount, does not support locks.
 func lockError(err error, data string) error {
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return fault.New(fault.Refused, wire.CodeConflict, "another agentd enroll is running in %s", data)
@@ -320,8 +320,8 @@ func lockError(err error, data string) error {
 	return fmt.Errorf("cannot lock the data directory %s: %w", data, err)
 }
 
-// ensureAdmitted keeps the credential that is installed, or gets a new one with a
-// person's approval. It also writes the signers. Without an approval, the former signers stay.
+// ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the
+// signers. If the approval fails, the stored signers are left unchanged.
 func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []byte) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	machine, err := admitted(creds, e.planeURL, e.Bool("replace"))
@@ -362,8 +362,8 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.Bool("replace") || machine != ""); err != nil {
 		return err
 	}
-	// An agent can already be running if its machine was deleted and is enrolled again. Tell it to
-	// use the new credential at once.
+	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
+	// credential at once.
 	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
 	e.doc.Machine, e.doc.Name, e.doc.Owner = got.Machine, got.Name, got.Owner
 	return e.proxy.apply(ctx, e.Notef)
@@ -386,8 +386,8 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 	return &g, nil
 }
 
-// show prints the code and the URL. The URL does not contain the code, so a photo of the QR code
-// does not reveal it.
+// show prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
+// not reveal it.
 func (e *enrolling) show(a wire.EnrollAnswer) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
 		a.URL = e.planeURL + wire.PathApprovePage // the plane must not send the person to another server
@@ -403,8 +403,8 @@ func (e *enrolling) show(a wire.EnrollAnswer) {
 	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
 }
 
-// checkService returns an error if no service manager can run the agent. It uses the plugins of the
-// version `id`, which this program belongs to, because the current version may be too old for it.
+// checkService returns an error if no service manager can run the agent. It uses the plugins from this
+// program's own version, `id`, because the installed plugins may be too old to support the check.
 func (e *enrolling) checkService(ctx context.Context, id string) error {
 	_, said, err := e.register(ctx, filepath.Join(place.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {

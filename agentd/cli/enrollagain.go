@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// admitted returns the machine's ID if it is admitted at the plane with this URL. If it is admitted
-// at another plane, admitted returns an error, unless replace is set.
+// admitted returns the machine's ID if the machine is admitted at planeURL, and "" otherwise. It fails if the
+// machine belongs to another plane, unless `replace` is set.
 func admitted(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
 	st := creds.Status()
 	switch {
@@ -27,9 +27,9 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 		WithHint("to leave that plane, run the same command with --replace")
 }
 
-// askWhetherDeleted reports whether the plane says that the installed machine was deleted. A running
-// agent needs two checks to believe this (R22), and an agent that is down never learns it. One answer
-// is enough here, because the credential stays until a person has approved a new one.
+// askWhetherDeleted asks the plane whether the installed machine was deleted. The local state may not show a
+// deletion yet: a running agent needs two checks to confirm it (R22), and a stopped agent makes none. One
+// answer is enough here, because the old credential is kept until a person approves a new one.
 func (e *enrolling) askWhetherDeleted(ctx context.Context) bool {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	p, gate := creds.Plane()

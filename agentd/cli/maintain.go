@@ -33,7 +33,7 @@ func programDir() (string, error) {
 		self, err = filepath.EvalSymlinks(self)
 	}
 	if err != nil {
-		return "", fmt.Errorf("cannot find the artifact of this program: %w", err)
+		return "", fmt.Errorf("cannot find this program's directory: %w", err)
 	}
 	return filepath.Dir(self), nil
 }

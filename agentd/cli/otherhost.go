@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// leaveToOtherHost reports whether the installation belongs to another host. Hosts that share a home
-// also share the service files, so each of them starts the agents of all the others.
+// leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run.
+// Hosts that share a home directory also share the service files, so each tries to start every host's agent.
 func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wire.ServiceRecord) (bool, error) {
-	if c.Getenv(socketsEnv) != "" { // the agent runs here already, and only changes its version
+	if c.Getenv(socketsEnv) != "" { // a restart in place: the agent was already running on this host
 		return false, nil
 	}
 	if foreign, err := installation.Foreign(data); !foreign {
@@ -42,8 +42,8 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	return true, nil
 }
 
-// requireThisHost returns an error if the installation belongs to another host. With --adopt, it
-// gives the installation to this host.
+// requireThisHost returns an error if the installation belongs to another host. With --adopt, it assigns the
+// installation to this host instead.
 func requireThisHost(c *command.Call, data string) error {
 	if c.Bool("adopt") {
 		return installation.Adopt(data)

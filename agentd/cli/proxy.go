@@ -59,14 +59,13 @@ func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return planProxy(ctx, c, d, proxy.Choice{}).apply(ctx, func(format string, args ...any) { c.Stdout.Printf(format+"\n", args...) })
 }
 
-// proxyPlan is a change of the machine's proxy setting. A setting is stored only after a test request
-// that uses it has reached the plane. A wrong setting would cut off a machine that SSH does not
-// reach.
+// proxyPlan is a planned change to the machine's proxy setting. The new setting is stored only after a test
+// request has reached the plane with it, because a wrong setting would cut off a machine without SSH access.
 type proxyPlan struct {
 	dirs   place.Dirs
-	stored *proxy.Setting // nil: none
-	next   *proxy.Setting // nil: nothing changes
-	asked  bool           // a person asked for the change
+	stored *proxy.Setting // the setting on disk, or nil
+	next   *proxy.Setting // the new setting, or nil if nothing changes
+	asked  bool           // the new setting was given explicitly, not detected
 }
 
 func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.Choice) proxyPlan {
@@ -75,16 +74,16 @@ func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.
 		k, v, _ := strings.Cut(string(kv), "=")
 		env[k] = v
 	}
-	stored, _ := proxy.Load(d.Data) // a new setting replaces a damaged file, and agentd reports such a file
+	stored, _ := proxy.Load(d.Data) // treat a damaged file as missing; the running agent reports the damage
 	return proxyPlan{d, stored, choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored), !choice.Value.Empty()}
 }
 
 // setting returns the setting after the change.
 func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
 
-// apply makes the change during an install, and reports the result with notef(). If the login's proxy
-// fails, the install goes on: many proxies serve only the internet, and the plane can be on the
-// internal network.
+// apply makes the change during an install, and reports the result with notef(). If a proxy detected in the
+// login environment does not work, the install continues: many proxies reach only the internet, and the plane
+// may be on the internal network.
 func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error {
 	if p.next == nil {
 		return nil
@@ -119,6 +118,6 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 	if err := p.next.Store(p.dirs.Data); err != nil {
 		return err
 	}
-	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is down reads the file at its start
+	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
 	return nil
 }

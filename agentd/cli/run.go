@@ -54,7 +54,7 @@ func run(ctx context.Context, c *command.Call, version string) error {
 		return err
 	}
 	if err := installation.Claim(d.Data); err != nil {
-		c.Notef("agentd: cannot record the host of the installation: %v", err)
+		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
 	if l := latch.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a person stopped this agent; `agentd start` starts it again")
@@ -75,7 +75,7 @@ func run(ctx context.Context, c *command.Call, version string) error {
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: version, Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
 		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: c.String("listen")}
-	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails at the first start, where the variable is not set
+	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
 	os.Unsetenv(socketsEnv)

@@ -47,8 +47,8 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	if err != nil && !errors.Is(err, errNotRunning) {
 		return err
 	}
-	// An agent that has just started possibly does not answer requests yet. It will find the latch
-	// and exit, so wait for that in any case.
+	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
+	// wait even if the request failed.
 	rec, _ := installation.ReadService(d.Data)
 	if (rec == nil || !rec.StayWhenStopped) && !latch.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent will stay stopped, but the process has not exited yet")

@@ -27,16 +27,15 @@ import (
 
 // An update has to prove that it works.
 //
-// The running agent becomes the new version in the same process, while `current` still names the
-// old version. A process of the old version, the overseer, waits until the plane has answered a
-// check from the new version. Only then does it make `current` name the new version. If the agent
-// is started again before that, by the service manager after a crash or at boot after a power cut,
-// the old version starts, which is known to work. If a new version runs but never checks in, the
-// overseer returns to the old one, even if no person is connected (R4). The program that requested
-// the update can do the same steps at the same time. That changes nothing about the result.
+// The running agent execs the new version while `current` still names the old one. A separate process, the
+// overseer, runs the old version and waits until the plane has answered a check from the new one. Only then
+// does the overseer switch `current`. A crash or power cut before that point therefore brings back the old
+// version, which is known to work. If the new version runs but never checks in, the overseer rolls back, even
+// if no person is connected (R4). The program that requested the update may safely take the same steps
+// concurrently.
 
 const (
-	// trialWithin is the time limit for the first answered check of a new version.
+	// trialWithin is how long a new version has to complete its first successful check.
 	trialWithin = 90 * time.Second
 	// leaveWithin is how long the overseer waits for a failed version to exit. After that, it kills
 	// the failed version, and the service manager starts the version that `current` names.
@@ -133,16 +132,15 @@ func (o *overseer) rollBack(ctx context.Context) error {
 		case <-time.After(trialEvery):
 		}
 	}
-	// If the agent is no longer the parent of this process, the agent has exited, and another
-	// process possibly has its process ID now.
+	// If this process has a new parent, the agent has exited and its process ID may have been reused.
 	if o.agent <= 1 || os.Getppid() != o.agent {
 		return nil // the service manager starts the old version next
 	}
 	return syscall.Kill(o.agent, syscall.SIGKILL)
 }
 
-// settle makes `current` name a version whose check was answered. It also removes the file that
-// keeps this version from being installed automatically (place.HeldFile).
+// settle points `current` at a version that has passed its trial. If place.HeldFile excludes this version from
+// automatic updates, settle removes that file.
 func settle(data, artifact string) error {
 	current, next := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, artifact)
 	was, err := os.Readlink(current)

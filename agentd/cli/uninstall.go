@@ -36,7 +36,7 @@ import (
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
 // two parts would otherwise leave the machine unreachable.
 
-// reportWithin limits how long the second part waits for the end of the order and its report.
+// reportWithin is how long the second part waits for the order to end and its result to reach the plane.
 const reportWithin = 5 * time.Minute
 
 func lostWorkFlag() ufcli.Flag {
@@ -94,7 +94,7 @@ func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
 		return fmt.Errorf("cannot find this program: %w", err)
 	}
 	drain := latch.Drain(d)
-	ownDrain := !drain.Present() // a person's drain stays as it is
+	ownDrain := !drain.Present() // do not touch a drain that a person started
 	if ownDrain {
 		if err := control(ctx, d.Runtime, wire.PathDrain); err != nil {
 			return err

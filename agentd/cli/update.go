@@ -55,8 +55,8 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	return b.Place(e.dirs.Data, e.signers)
 }
 
-// settleVersion compares the running agent with the version in b. It updates the agent,
-// or says why the agent keeps its version.
+// settleVersion compares the running agent's version with that of b. It either updates the agent or tells the
+// person why not.
 func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
@@ -71,7 +71,7 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	return nil
 }
 
-// update switches the agent to the version in b, with the steps of agentd update.
+// update switches the agent to the version in b, in the same way as `agentd update`.
 func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 	if err := b.Store(e.dirs.Data); err != nil {
 		return err

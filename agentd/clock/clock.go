@@ -1,6 +1,5 @@
-// Package clock tells whether the machine's wall clock can be trusted. Certificates depend on the
-// wall clock. If it is wrong, TLS fails because of the clock and not because of the machine's
-// identity (R27).
+// Package clock tells whether the machine's wall clock can be trusted. With a wrong clock, TLS fails even
+// though the certificates are valid (R27).
 //
 // # Detecting sleep and clock steps
 //
@@ -11,11 +10,10 @@
 //	slept   = boot − monotonic   the machine was suspended and woke up
 //	stepped = wall − boot        somebody set the wall clock
 //
-// A virtual machine that is restored from a memory snapshot resumes with all three clocks as they
-// were, and with the old boot ID. No clock shows that. It becomes visible when the plane's
-// certificate seems not to be valid yet (see package plane), or when the clock is corrected, which
-// is a clock step. After a boot, the time since boot is short. The wall clock can then be wrong by
-// years, because some machines have no battery for their clock.
+// A virtual machine restored from a memory snapshot resumes with its old clocks and boot ID, so the restore
+// itself is invisible. It shows only when the plane's certificate appears not yet valid (see package plane), or
+// as a step when the clock is corrected. A recent boot is detected from the short uptime. The wall clock may
+// then be wrong by years, because some machines have no clock battery.
 //
 // # Waiting for a correct clock
 //
@@ -29,14 +27,12 @@
 //     presents a certificate nor verifies the plane's certificate at a wrong time.
 //   - Without such an event, no connection waits.
 //
-// The wait only delays connections. It changes no credential and refuses nothing, and the last
-// check before a stop does not wait. The kernel withdraws its report whenever the wall clock is set
-// and whenever the machine wakes up (ntp_clear in the kernel's timekeeping code), so an old report
-// is never mistaken for a new one. On systems whose kernel has no such report, such as darwin,
-// there is no wait.
+// The wait only delays connections. It changes no credential and refuses nothing, and the last check before a
+// stop does not wait. The kernel clears its synchronized status whenever the wall clock is set or the machine
+// wakes up (ntp_clear in the kernel's timekeeping code), so the status is never stale. Systems without this
+// status, such as darwin, never wait.
 //
-// Elapsed time is measured on the clock since boot, if there is one, so that setting the wall clock
-// does not change it.
+// Elapsed time is measured on the boot clock, where available, and so is unaffected by clock steps.
 //
 // The package knows nothing about the plane or the connections that are delayed.
 package clock
@@ -52,11 +48,11 @@ const (
 	Settle = 20 * time.Second
 	// recheck is how often the kernel is asked during a wait.
 	recheck = time.Second
-	// matters is the smallest difference between the clocks that counts as sleep or as a clock
-	// step. A slow reading of the clocks does not cause such a difference.
+	// matters is how far the clocks must diverge to indicate sleep or a clock step. It is far more than any
+	// delay between reading one clock and the next.
 	matters = 10 * time.Second
-	// fresh is a time limit since boot. If agentd starts before it has passed, the clock is
-	// possibly still wrong, so agentd waits for a synchronized clock.
+	// If agentd starts less than `fresh` after boot, the clock may still be wrong, so agentd waits for it to be
+	// synchronized.
 	fresh = 2 * time.Minute
 )
 
@@ -95,7 +91,7 @@ type Watch struct {
 	since time.Duration // when the wait began, on the monotonic clock; valid while held is true
 }
 
-// New returns a Watch. Its first Look compares the clocks with their present values.
+// New returns a Watch and takes the initial reading, which the first call to Look compares against.
 func New(src Source) *Watch {
 	w := &Watch{src: src, last: src.Read()}
 	if b := w.last.Boot; b > 0 && b < fresh {
@@ -120,7 +116,7 @@ func (w *Watch) Elapsed() time.Duration {
 // Change is what happened to the clocks between two readings.
 type Change struct {
 	Slept   time.Duration // the machine was suspended for this long
-	Stepped time.Duration // the wall clock was set by this much; includes sleep if the system cannot detect sleep
+	Stepped time.Duration // how far the wall clock jumped; includes sleep on systems without a boot clock
 }
 
 // Matters reports whether the machine slept or its clock was set.

@@ -42,7 +42,7 @@ func synced() bool {
 	return disciplined(&tx)
 }
 
-// unknownError is the maximum error of a clock that nothing synchronizes, in microseconds.
+// unknownError is the Maxerror that the kernel reports for an unsynchronized clock, in microseconds.
 const unknownError = 16_000_000
 
 // disciplined reports whether a time service has synchronized the clock. Without rtcsync, chrony leaves

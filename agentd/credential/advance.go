@@ -10,11 +10,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Advance continues a rotation after an accepted check. It promotes credential.next if the plane
-// accepted it, and starts or repeats a rotation if one is needed. `request` is the time of the
-// plane's request to rotate, or nil if there is none. The first generation is always replaced,
-// because its secret was sent over the network (R1). moved reports whether the machine must present
-// another credential now.
+// Advance continues a rotation after an accepted check. It promotes credential.next if the plane accepted it,
+// and starts or repeats a rotation if one is needed. `request` is the timestamp of the plane's rotation
+// request, or nil. The first generation is always replaced, because its secret was sent over the network (R1).
+// `moved` reports whether the machine must now present a different credential.
 func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (moved bool, err error) {
 	s.mu.Lock()
 	acc := s.accepted
@@ -54,9 +53,8 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		return nil, s.wrote(err)
 	}
 	defer unlock()
-	// Another process has possibly changed the files: an install, or a second agentd if the lock
-	// was not available. A secret that the other process has staged is the next generation and is
-	// never replaced.
+	// Another process may have changed the files: an install, or a second agentd running without the lock. If
+	// that process staged a secret, use it as the next generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
 	held, damaged, record, blocked := s.held, s.damaged, s.record, s.blocked
@@ -130,7 +128,7 @@ func (s *Store) wrote(err error) error {
 	return err
 }
 
-// setAside renames the file of slot i if it is damaged, so that a new file can have its name.
+// setAside renames the file in slot i if it is damaged, to make room for a new one.
 func (s *Store) setAside(i slot, damaged [slots]string) error {
 	if damaged[i] == "" {
 		return nil
@@ -155,8 +153,8 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 	return nil
 }
 
-// moveToNext updates the credentials in memory after the lost credential c was written back. c is
-// now only in credential.next.
+// moveToNext updates the in-memory state after c, which had disappeared from the disk, was restored as
+// credential.next.
 func (s *Store) moveToNext(c *Credential) [slots]*Credential {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -228,8 +226,8 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error 
 	return s.fs.SyncDir()
 }
 
-// keepLasting copies the current credential c to credential.lasting. The caller calls it when the
-// plane has accepted c for a day.
+// keepLasting copies the current credential c to credential.lasting. Call it once the plane has been accepting
+// c for a day.
 func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
 	if err := s.copyCurrent(lasting, c, damaged); err != nil {
 		return err

@@ -56,20 +56,18 @@
 //
 // # Answering a request to rotate
 //
-// The plane asks for a rotation with a request that is identified by its time. The machine answers
-// it by using a secret that was made for this request. The request's time is in the file of the
-// secret. Every check that presents the secret can therefore name the request. This includes the
-// first check with the secret, a check after a restart, and a check at a plane that was restored
-// from a backup. A secret that was staged before the request does not answer it. The machine first
-// promotes that secret, and then creates another one for the request (R16).
+// The plane identifies each rotation request by its timestamp. The machine answers the request by using a
+// secret created for it. The timestamp is stored in the secret's file, so every check that presents the secret
+// can name the request, even after agentd restarts or the plane is restored from a backup. A secret that was
+// staged before the request arrived is not an answer. The machine first promotes that secret and then creates
+// another one (R16).
 //
 // # Other processes
 //
-// Before each step the files are read again, under a lock that every process takes to change them.
-// Two agentd processes can use one directory if the service's lock could not be taken. Then both
-// processes use the secret that one of them staged, and neither replaces that secret. Only a
-// damaged credential.next is replaced. The plane cannot have its digest, because each new file is
-// read back before the digest is sent.
+// Before each step, the store rereads the files under a lock that all writers share. Two agentd processes can
+// end up in one directory if the separate single-instance lock is unavailable. Both then use whichever secret
+// was staged first, and neither replaces it. Only a damaged credential.next is replaced. The plane cannot have
+// its digest, because each new file is read back before the digest is sent.
 //
 // If a file cannot be read, the credential in memory stays valid. Until the file can be read again,
 // nothing is renamed or written. If the current or the staged credential disappears from the disk
@@ -83,7 +81,6 @@
 // The package also keeps the plane's URL and trust roots, which a person's signed statement can
 // change (see move.go), and the gate token (see gate.go).
 //
-// The check loop calls only methods that do not use the disk or the network, such as Present,
-// Accepted and Refused. Methods such as Advance, Install and Reload do. A slow disk therefore never
-// delays a check (R17).
+// The check loop calls only in-memory methods, such as Present, Accepted and Refused, so a slow disk never
+// delays a check (R17). Other methods, such as Advance, Install and Reload, use the disk or the network.
 package credential

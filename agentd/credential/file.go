@@ -97,9 +97,8 @@ type Credential struct {
 	Machine    string
 	Generation int64
 	Secret     secret.Text
-	// Answers is the time of the plane's request to rotate that led to this generation. The time
-	// identifies the request. It is zero if there was no request. It is in the same file as the
-	// secret, so that no second record can contradict it (R16).
+	// Answers is the timestamp of the rotation request for which this generation was created, or zero if there
+	// was no request. It is stored in the same file as the secret, so the two cannot get out of step (R16).
 	Answers time.Time
 }
 

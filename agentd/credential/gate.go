@@ -22,8 +22,8 @@ import (
 // gateNextFile holds a gate token that was fetched and that the plane has not accepted yet.
 const gateNextFile = GateFile + ".next"
 
-// Fetcher gets material from the plane and authenticates with c. If the plane distributes another
-// version, m is nil and `want` is that version.
+// Fetcher gets material from the plane, authenticating with c. If the plane distributes a version other than
+// the requested one, m is nil and `want` is the plane's version.
 type Fetcher interface {
 	Material(ctx context.Context, c Credential, kind string, version int64) (m *wire.Material, want int64, err error)
 }
@@ -58,9 +58,8 @@ func (g *gates) version(version int64) *wire.CredentialGate {
 // use selects v as the token to present. v must be g.held or g.next.
 func (g *gates) use(v *wire.CredentialGate) { g.nextRefused, g.heldAccepted = v != g.next, false }
 
-// readGate reads both files. A damaged gate.next counts as missing. Nothing is lost, because the
-// machine reads gate.next back before it presents the token, so a damaged token was never
-// presented.
+// readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe
+// because the machine presents a token only after reading it back intact.
 func (s *Store) readGate() (g gates, err error) {
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
@@ -108,9 +107,9 @@ func (s *Store) GateAccepted(version int64) {
 	}
 }
 
-// AdvanceGate continues a rotation of the gate token after an accepted check. If the plane has
-// accepted a new version, AdvanceGate renames gate.next to gate. If the plane wants another
-// version, AdvanceGate fetches it. moved reports whether the machine must present another version.
+// AdvanceGate continues a gate token rotation after an accepted check. If the plane has accepted a new version,
+// AdvanceGate renames `gate.next` to `gate`. If the plane wants another version, AdvanceGate fetches it.
+// `moved` reports whether the machine must now present a different version.
 func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want int64) (moved bool, err error) {
 	if err := s.keepGate(); err != nil {
 		return false, err
@@ -140,7 +139,7 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 
 // SeekGate finds out whether a check was refused because of the gate token. It requests the gate
 // token with one credential after another, starting with the presented one, until the plane accepts
-// one. From then on, the machine presents that credential. moved reports whether the machine must
+// one. From then on, the machine presents that credential. `moved` reports whether the machine must
 // present another gate token.
 func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error) {
 	s.mu.Lock()
@@ -214,7 +213,7 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	return true, s.wroteGate(nil)
 }
 
-// keepGate renames an accepted gate.next to gate, which replaces the old version.
+// keepGate renames `gate.next` to `gate` once the plane has accepted the new token.
 func (s *Store) keepGate() error {
 	s.mu.Lock()
 	n, accepted := s.gates.next, s.gates.nextAccepted
@@ -229,8 +228,7 @@ func (s *Store) keepGate() error {
 		return s.wroteGate(err)
 	}
 	defer unlock()
-	// Another process has possibly replaced the file, so compare its content with the accepted
-	// token.
+	// Another process may have replaced the file, so compare its content with the accepted token.
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
 		v, perr := wire.ParseGate(string(b))

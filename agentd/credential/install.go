@@ -82,12 +82,12 @@ func checkPlane(p wire.CredentialPlane) error {
 const (
 	Installed = "installed"
 	Same      = "same"     // this credential was installed already, or has been rotated since
-	Replaced  = "replaced" // an old credential that never worked, or whose machine was deleted, was replaced
+	Replaced  = "replaced" // this credential replaced an old one, such as that of a deleted machine
 )
 
-// Install stores the credential of an install that a person runs. Unless force is set, it never
-// replaces a working credential. This also protects a later generation for the same machine, and a
-// credential for another plane. Repeating an install changes nothing.
+// Install stores the credential that an installer provides. Unless `force` is set, it never replaces a working
+// credential, including a later generation for the same machine or a credential for another plane. Repeating an
+// install changes nothing.
 //
 // It first renames the old credential, then writes the plane's URL and the gate token, and writes
 // the new credential last. Even after a crash in between, the machine therefore never sends a
@@ -179,8 +179,8 @@ func holds(held [slots]*Credential, c *Credential) bool {
 	return false
 }
 
-// moveAside renames the old credential to credential.replaced and removes the other files of the
-// old machine.
+// moveAside renames the old credential to credential.replaced, and removes its other generations and the saved
+// machine record.
 func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error {
 	if held[current] != nil {
 		if err := s.fs.Rename(CurrentFile, replacedFile); err != nil {

@@ -28,9 +28,8 @@ import (
 //   - One of the keys in the file signers signed it, in the namespace for material.
 //     An install writes this file, and the plane cannot change it. The file is read
 //     again each time, so a removed key is no longer accepted.
-//   - It names the URL that this machine uses now, so that it cannot come from another plane. A
-//     machine that was installed after the change uses the new value already. It accepts the
-//     statement too.
+//   - It names the URL that this machine uses now, which proves that it is meant for this plane. As an
+//     exception, a machine installed after the change accepts a statement whose value it already uses.
 //   - Its version is higher than the version of the same kind in plane.json, so that
 //     an old statement cannot be replayed.
 //
@@ -54,10 +53,10 @@ import (
 // statements, and for nothing else. A person can therefore undo the change even after the new URL
 // has stopped working. A server at the old URL can only distribute signed statements.
 //
-// Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. If the
-// machine trusts the system's roots, every owner of the old URL's domain can get a certificate that
-// the machine accepts, and the domain can get another owner later. Such a machine therefore stops
-// asking the previous plane when askPreviousFor has passed since the change.
+// Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky if the
+// machine trusts the system's roots: the old domain may change hands, and its new owner can get a trusted
+// certificate. Such a machine therefore stops asking the previous plane once askPreviousFor has passed since
+// the change.
 
 // Names of the files.
 const (
@@ -74,11 +73,11 @@ const askPreviousFor = 30 * 24 * time.Hour
 // the configuration to p.
 type Try func(ctx context.Context, p Plane, m *wire.Material) error
 
-// signedKinds are the kinds of material that a person signs, in the order in which they are
-// applied: a new URL can need a new root.
+// signedKinds are the kinds of material that a person signs, in the order in which they are applied. Roots come
+// first, because a new URL may need them.
 var signedKinds = []string{wire.MaterialTrust, wire.MaterialURL}
 
-// Version returns the version of the last applied statement of a kind, or 0 if there was none.
+// Version returns the last applied statement version for the given kind, or 0 if none was applied.
 func (p *Plane) Version(kind string) int64 {
 	if kind == wire.MaterialURL {
 		return p.URLVersion
@@ -93,16 +92,15 @@ func (p *Plane) value(kind string) string {
 	return p.RootsPEM
 }
 
-// moves is the state of signed statements. It is guarded by Store.mu.
+// moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
 type moves struct {
 	failures map[string]int // failed trials in a row, by kind
 	skip     map[string]int // how many more checks skip the statement, by kind
 	problem  string         // why the last statement was not accepted
-	staged   bool           // plane.next possibly exists
+	staged   bool           // plane.next may exist
 }
 
-// maxFailures limits how many failures count, so that a statement is skipped for at
-// most 63 checks.
+// maxFailures caps the backoff, so that a statement is skipped for at most 63 checks.
 const maxFailures = 6
 
 // Reasons for which a statement is refused without a trial.
@@ -168,7 +166,7 @@ func canonicalURL(url string) string {
 	return url
 }
 
-// checkRoots refuses certificates that do not belong to a certificate authority.
+// checkRoots returns an error unless every certificate in the text is a CA certificate.
 func checkRoots(text string) error {
 	for rest := []byte(text); ; {
 		var block *pem.Block
@@ -182,9 +180,8 @@ func checkRoots(text string) error {
 	}
 }
 
-// AdvancePlane applies a newer statement after an accepted check. `want` contains the version of
-// each kind of material that the plane wants this machine to use. moved reports whether plane.json
-// changed.
+// AdvancePlane applies a newer statement after an accepted check. `want` maps each kind of material to the
+// version that the plane wants this machine to use. `moved` reports whether plane.json changed.
 func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want map[string]int64, try Try) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
@@ -212,8 +209,7 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 	return false, nil
 }
 
-// SeekPlane asks a plane for a signed statement that is newer than those that this machine has
-// applied. It tries one credential after another.
+// SeekPlane asks a plane for a newer signed statement and applies it. It tries each credential in turn.
 func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
@@ -444,7 +440,7 @@ func (s *Store) skipped(kind string) bool {
 	return true
 }
 
-// resetBackoff forgets the failures of a kind.
+// resetBackoff clears the failure count for the given kind of statement.
 func (s *Store) resetBackoff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -452,8 +448,8 @@ func (s *Store) resetBackoff(kind string) {
 	delete(s.moves.failures, kind)
 }
 
-// backOff records a failed trial. The machine skips this kind in the next check after the first
-// failure, in the next 3 checks after the second one, then in 7, and so on.
+// backOff records a failed trial. Statements of this kind are then skipped for 1 check after the first failure,
+// 3 checks after the second, 7 after the third, and so on.
 func (s *Store) backOff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -465,7 +461,7 @@ func (s *Store) backOff(kind string) {
 }
 
 // refusedStatement records why a statement was not accepted, for the blocker statement_refused, and
-// returns err. If err is nil, the blocker ends.
+// returns err. A nil err clears the blocker.
 func (s *Store) refusedStatement(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

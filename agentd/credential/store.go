@@ -44,8 +44,8 @@ var names = [slots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
 type Plane struct {
 	URL      string
 	RootsPEM string // certificates in PEM, or "system" for the system's roots
-	// URLVersion and TrustVersion are the versions of the signed statements that set URL and
-	// RootsPEM. They are 0 if an install set them.
+	// URLVersion and TrustVersion are the versions of the signed statements that set URL and RootsPEM. A
+	// version is 0 if the value did not come from a statement.
 	URLVersion   int64
 	TrustVersion int64
 }
@@ -60,7 +60,7 @@ type Record struct {
 	// the key of the machine's client certificate. It is empty if the machine presented a bearer token.
 	Since time.Time `json:"since,omitzero"`
 	Key   string    `json:"key,omitempty"`
-	// NoLab says that the plane has answered this machine without a test floor (see Lab).
+	// NoLab is true once any answer from the plane has lacked a test floor (see Store.Lab).
 	NoLab bool `json:"no_lab,omitempty"`
 }
 
@@ -74,7 +74,7 @@ type Rotator interface {
 	Rotate(ctx context.Context, c Credential, req wire.RotateRequest) error
 }
 
-// Behind is implemented by the error for a credential that a newer one has replaced.
+// Behind is implemented by errors that can report that the presented credential has been superseded.
 type Behind interface{ Behind() bool }
 
 // Store holds a machine's credential. It is safe for concurrent use. Methods that
@@ -82,8 +82,7 @@ type Behind interface{ Behind() bool }
 type Store struct {
 	fs FS
 	io sync.Mutex // held while the disk is used, never during a network request
-	// unsynced means that the directory has changes that a power cut can undo. It is guarded by the
-	// mutex io.
+	// unsynced means that the directory has changes that a power cut could undo. It is guarded by s.io.
 	unsynced bool
 
 	mu          sync.Mutex // never held while the disk is used
@@ -101,7 +100,7 @@ type Store struct {
 	record      *Record
 	savedRecord Record
 	noLab       bool    // see Lab
-	revoked     *Record // when the deletion of this machine was recorded; nil: it was not deleted
+	revoked     *Record // set if the plane has deleted this machine; its At field says when agentd recorded that
 	state       string
 	problem     string // why the last write failed
 }
@@ -194,7 +193,7 @@ func (s *Store) reload() (lost *Credential) {
 		s.plane, s.former, s.replacedAt = plane, former, replacedAt
 		s.gates.adopt(gates)
 	}
-	s.moves.staged = true // plane.next possibly exists; resumeMove checks that
+	s.moves.staged = true // plane.next may exist; resumeMove finds out
 	machine := s.machineLocked()
 	s.revoked = nil
 	if deleted && (machine == "" || mark.Machine == machine) {
@@ -214,9 +213,8 @@ func (s *Store) reload() (lost *Credential) {
 	return lost
 }
 
-// lostLocked returns a credential that is in memory but no longer on disk, unless another
-// credential has replaced it there. The result is the staged credential, which the machine has
-// possibly presented already, or the one that the plane accepted last.
+// lostLocked returns a credential that has disappeared from the disk without being replaced, or nil. It
+// considers only the staged credential, which may already have been presented, and the last accepted one.
 func (s *Store) lostLocked(disk [slots]*Credential) (*Credential, slot) {
 	if n := s.held[next]; n != nil && disk[next] == nil && s.held[current].is(disk[current]) {
 		return n, next
@@ -278,10 +276,9 @@ func (s *Store) Present() (Credential, bool) {
 	return Credential{}, false
 }
 
-// Lab reports whether the machine is in a test lab, where the plane can lower the minimum time
-// between checks (R9). `testFloor` is true if the plane's answer lowered it. A machine is in a lab
-// only if every answer since its install did so. An attacker who takes over a plane can therefore
-// not turn other machines into lab machines.
+// Lab reports whether the machine is in a test lab, where the plane may lower the floor (R9). `testFloor` says
+// whether the latest answer contained a test floor. A machine is in a lab only if every answer since its
+// install contained one, so a compromised plane cannot turn ordinary machines into lab machines.
 func (s *Store) Lab(testFloor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -297,9 +294,9 @@ func (s *Store) Accepted(c Credential, at time.Time) {
 	s.confirmLocked(Record{Machine: c.Machine, Generation: c.Generation, At: at})
 }
 
-// Confirmed records that the plane recognized the machine by the certificate for the given key, and
-// which generation of the secret the plane calls current. If the machine has the secret of that
-// generation, the secret counts as accepted.
+// Confirmed records that the plane accepted the client certificate for the given key. `generation` is the
+// generation that the plane considers current. If the machine holds that generation's secret, Confirmed marks
+// the secret as accepted.
 func (s *Store) Confirmed(machine string, generation int64, key string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -312,7 +309,7 @@ func (s *Store) Confirmed(machine string, generation int64, key string, at time.
 	}
 }
 
-// confirmLocked replaces the machine record with r. It sets the fields Since and NoLab of r itself.
+// confirmLocked replaces the machine record with r, after filling in r.Since and r.NoLab.
 func (s *Store) confirmLocked(r Record) {
 	r.NoLab, r.Since = s.noLab, r.At
 	if old := s.record; old != nil && old.Machine == r.Machine && old.Generation == r.Generation && old.Key == r.Key && !old.Since.IsZero() && old.Since.Before(r.At) {
@@ -381,9 +378,9 @@ type Status struct {
 	Problem    string   // why the last write failed
 	Damaged    []string // files that cannot be read, and why
 	Revoked    bool
-	RevokedAt  time.Time // when the deletion was recorded
-	// Have holds the version of the last applied signed statement of each kind. Refused says why
-	// the plane's last statement was not accepted.
+	RevokedAt  time.Time // when Revoked became true
+	// Have maps each kind of signed statement to the last version applied. Refused says why the machine
+	// rejected the plane's last statement.
 	Have    map[string]int64
 	Refused string
 }
@@ -460,8 +457,8 @@ func (s *Store) saveRecord(record *Record) {
 	s.mu.Unlock()
 }
 
-// MarkRevoked records that the plane reported twice that the machine was deleted. The credential is
-// kept. If the deletion is recorded already, the record keeps its time.
+// MarkRevoked records that the plane has confirmed this machine's deletion. The credential is kept. Repeated
+// calls keep the original time.
 func (s *Store) MarkRevoked(at time.Time) error {
 	s.mu.Lock()
 	if s.revoked == nil {
@@ -478,7 +475,7 @@ func (s *Store) MarkRevoked(at time.Time) error {
 	return err
 }
 
-// MarkReturned removes the record of the deletion, because the plane accepts the machine again.
+// MarkReturned undoes MarkRevoked when the plane accepts the machine again.
 func (s *Store) MarkReturned() error {
 	s.mu.Lock()
 	s.revoked = nil

@@ -67,7 +67,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	return b, nil
 }
 
-// SignersFile is the file in the data directory with the keys whose artifacts the machine trusts.
+// SignersFile is the file in the data directory that lists the keys trusted to sign artifacts.
 const SignersFile = "artifact-signers"
 
 // Version returns the version of the artifact.
@@ -107,8 +107,8 @@ func (b *Bundle) Store(data string) error {
 	return nil
 }
 
-// Place stores the artifact and the keys that verify artifacts. It makes `current` name the artifact,
-// unless another version that these keys verify is installed.
+// Place stores the artifact and the signers. It points `current` at the artifact, unless `current` already
+// names an intact version signed by one of these signers.
 func (b *Bundle) Place(data string, signers artifact.Signers) error {
 	if err := b.Store(data); err != nil {
 		return err
@@ -243,8 +243,8 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 	return durable.SyncDir(data)
 }
 
-// Installation reads the installation ID, or creates it. The new file is complete before it gets
-// its name, and it never replaces an existing file.
+// Installation reads the installation ID, or creates it if it is missing. The file is created atomically and is
+// never overwritten.
 func Installation(data string) (secret.Text, error) {
 	path := filepath.Join(data, place.InstallationFile)
 	b, err := durable.ReadPrivate(path, 4096)

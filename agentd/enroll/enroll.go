@@ -3,20 +3,19 @@
 //
 // # Secrets
 //
-// This process creates two secrets and keeps them: the credential, and the poll secret with which
-// only this process can collect the approval. The plane gets their digests. The code only shows the
-// approving person which request to approve. It is shown on the screen, is in no URL, and is
-// useless without a login. The plane's answer contains no secret.
+// This process creates two secrets: the credential, and a poll secret that lets only this process collect the
+// approval. The enrollment request contains only their digests. The short code merely identifies the request to
+// the approver. The code appears on the screen but never in a URL, and is useless without a login. The plane's
+// answer contains no secret.
 //
 // # Interruptions
 //
-// First, the installation ID and the version directory are created. Each is complete before it gets
-// its name, and the next run finds it. Until the approval, nothing else is stored.
+// The installation ID and the version directory are created first, each atomically, and a later run reuses
+// them. Nothing else is stored until the approval.
 //
-// If the process ends after the approval and before the credential is written, it loses a secret
-// that was never used. The machine record for it does not count as working, so the next approval
-// replaces it (R6, R23). Once the credential is written, the next run needs no approval. It only
-// registers the service and waits for the first check.
+// If the process ends between the approval and writing the credential, the secret is lost. Because that secret
+// was never used, the next approval may replace it (R6, R23). Once the credential is written, the next run
+// needs no approval. It only registers the service and waits for the first check.
 //
 // The package knows nothing about terminals, command lines and service registration. Request holds
 // the functions that inform a person.
@@ -43,7 +42,7 @@ type Request struct {
 	Notice func(format string, args ...any)
 }
 
-// Approved is the admitted machine record and the secret for it.
+// Approved holds the record and the secret of a newly admitted machine.
 type Approved struct {
 	wire.EnrollPollAnswer
 	Secret secret.Text
@@ -64,8 +63,8 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	return Approved{got, cred}, nil
 }
 
-var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires another gate token").
-	WithHint("give the file with the gate token as --gate-token-file FILE; planed status shows the current version")
+var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
+	WithHint("pass the gate token with --gate-token-file FILE; planed status shows the current version")
 
 // Document returns the credential in the form that credential.Store.Install accepts. `gate` is the
 // gate token that was used for the enrollment, or nil.

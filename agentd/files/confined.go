@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// Confined is a Tree that contains only some directories. A name is an absolute path in one
-// of them. No `..`, symlink or race can lead out of that directory.
+// Confined is a Tree limited to a set of directories. Every name must be an absolute path inside one of them.
+// No `..`, symlink or race can lead out of that directory.
 type Confined struct{ roots []confinedRoot }
 
 type confinedRoot struct {
@@ -18,7 +18,7 @@ type confinedRoot struct {
 }
 
 // Confine opens the directories. The first one must exist. The others are skipped if they do not
-// exist. A symlink does not count as a directory. The caller closes the result.
+// exist. A symlink is treated as missing. The caller closes the result.
 func Confine(dirs ...string) (*Confined, error) {
 	c := &Confined{}
 	for i, dir := range dirs {

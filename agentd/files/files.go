@@ -11,7 +11,7 @@
 //     another program makes at that moment can be lost.
 //   - Opening a file never blocks. Only regular files and directories are opened, after a check of
 //     their type and with O_NONBLOCK.
-//   - Unchanged tells a reader whether the file changed while it was read.
+//   - The Unchanged method tells a reader whether the file changed while it was being read.
 //
 // If a Tree is an *os.Root, no path, symlink or race leads out of it. The package knows nothing
 // about HTTP and tokens.
@@ -65,7 +65,7 @@ func (Everything) Rename(from, to string) error         { return os.Rename(from,
 func (Everything) Remove(name string) error             { return os.Remove(name) }
 func (Everything) RemoveAll(name string) error          { return os.RemoveAll(name) }
 
-// Files provides the files of one tree. It is safe for concurrent use.
+// Files gives access to the files in one Tree. It is safe for concurrent use.
 type Files struct {
 	Tree  Tree
 	Home  string // relative paths start here
@@ -96,7 +96,7 @@ func (f *Files) lockKey(at string) string {
 	return path.Clean(at)
 }
 
-// lock locks the entry to which a path leads.
+// lock locks the directory entry that a path refers to.
 func (f *Files) lock(at string) (unlock func()) {
 	at = f.lockKey(at)
 	if f.parent != nil {

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxJSON limits the size of each document of a merge, in bytes.
+	// maxJSON is the maximum size in bytes of each of the two documents in a merge.
 	maxJSON = 4 << 20
-	// mergeTries is how often a merge is tried if other writers change the file.
+	// mergeTries limits the attempts to merge into a file that other writers keep changing.
 	mergeTries = 10
 )
 
@@ -58,7 +58,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 	return wire.Refuse(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.at, mergeTries)
 }
 
-// merged returns the object in the existing file with the new members.
+// merged reads the existing file and returns its JSON object with the given members merged in.
 func (w *writeOp) merged(members []member) ([]byte, error) {
 	file, _, err := w.files.Open(w.at)
 	if err != nil {

@@ -9,10 +9,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Socket returns a path through which a program can connect to the UNIX socket p. The path is valid
-// until release() is called. In a confined tree, this path leads to the socket file that Socket has
-// opened. connect(2) on p itself would follow a symlink that has replaced the socket in the
-// meantime.
+// Socket returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
+// confined tree, Socket opens the socket file and returns its /proc/self/fd path. Connecting to p directly
+// would be unsafe, because a symlink could replace the socket in the meantime.
 func (f *Files) Socket(p string) (at string, release func(), err error) {
 	if at, err = f.resolve(p); err != nil {
 		return "", nil, err

@@ -16,9 +16,9 @@ type WatchTarget struct {
 	Name string   // the entry to watch, or "" for the whole directory
 }
 
-// OpenForWatch opens the directory at a path, or the parent directory of a file. It follows
-// a symlink to a directory. It refuses a symlink to a file, because that file changes in
-// another directory.
+// OpenForWatch opens the directory at p or, if p is a file, its parent directory. It follows a symlink to a
+// directory. It refuses a symlink to a file, because watching the link's directory would miss changes to the
+// target.
 func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 	at, err := f.resolve(p)
 	if err != nil {

@@ -111,7 +111,7 @@ func parentDir(at string) string {
 	return at[:i]
 }
 
-// check compares the existing file with the conditions of the write.
+// check returns an error if the existing file does not meet the conditions of the write.
 func (c *Content) check(at string, st fs.FileInfo) error {
 	switch {
 	case st == nil && c.Match != "":
@@ -172,7 +172,7 @@ func (w *writeOp) replace(st fs.FileInfo, body io.Reader) (err error) {
 	return w.commit(tmp, st)
 }
 
-// temporary creates a temporary file with mode 0600 in the directory of the file to write.
+// temporary creates a temporary file with mode 0600 next to the destination.
 func (w *writeOp) temporary() (string, *os.File, error) {
 	b := make([]byte, 8)
 	rand.Read(b)

@@ -15,15 +15,15 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// surveyTimeout limits place.SurveyScript.
+// surveyTimeout is how long place.SurveyScript may run.
 const surveyTimeout = 20 * time.Second
 
 func thisHost() place.Host {
-	name, _ := os.Hostname() // without a name, only the machine ID counts
+	name, _ := os.Hostname() // on failure, the OS machine ID alone identifies the host
 	return place.Host{Digest: place.MachineDigest(machineID()), Name: name}
 }
 
-// survey describes the installations in the parent directory of data.
+// survey describes the installations in the data directory's parent directory.
 func survey(data string) (place.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().Digest)
@@ -49,7 +49,7 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// Resolve is like place.Resolve, but finds an installation that this host made with another machine ID.
+// Resolve is like place.Resolve, but still finds this host's installation after the OS machine ID has changed.
 func Resolve(f place.Facts) (place.Dirs, error) {
 	d, err := place.Resolve(f)
 	if err != nil || f.Scope != place.User {
@@ -63,7 +63,7 @@ func Resolve(f place.Facts) (place.Dirs, error) {
 	return place.Resolve(f)
 }
 
-// Foreign reports whether the installation in data belongs to another host that shares the home.
+// Foreign reports whether the installation in `data` belongs to another host with the same home directory.
 func Foreign(data string) (bool, error) {
 	if !place.PerHost(data) || filepath.Base(data) == thisHost().Digest || !exists(filepath.Join(data, place.InstallationFile)) {
 		return false, nil
@@ -72,7 +72,7 @@ func Foreign(data string) (bool, error) {
 	return err == nil && s.Runs(thisHost()) != data, err
 }
 
-// Claim records that the installation in data belongs to this host.
+// Claim records that the installation in `data` belongs to this host.
 func Claim(data string) error {
 	file, line := filepath.Join(data, place.HostFile), thisHost().Line()
 	if have, _ := os.ReadFile(file); !place.PerHost(data) || bytes.Equal(have, line) {
@@ -100,7 +100,7 @@ func Adopt(data string) error {
 	return Claim(data)
 }
 
-// MarkShared records that the installation in data shares its home directory with another host.
+// MarkShared records that the installation in `data` shares its home directory with another host.
 func MarkShared(data string) error {
 	return os.WriteFile(filepath.Join(data, place.SharedFile), nil, 0o600)
 }

@@ -1,7 +1,6 @@
-// Package installation finds the directories of an installation on this machine. It collects what
-// core/place needs to compute them, such as the account and the ID of the operating system, and
-// reads the service record. It also records which host an installation belongs to. It knows nothing
-// else about the content of the directories.
+// Package installation finds an installation's directories on this machine. It collects the facts that
+// core/place needs, such as the account and the OS machine ID, and reads the service record. It also records
+// which host an installation belongs to. It knows nothing else about the directories' contents.
 package installation
 
 import (
@@ -25,8 +24,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Local returns what place.Resolve needs to know about this machine to find a user-scope
-// installation.
+// Local returns the facts about this machine that place.Resolve needs to find a user-scope installation.
 func Local(a account.Account, getenv func(string) string) place.Facts {
 	f := place.Facts{Scope: place.User, OS: runtime.GOOS, Account: a.Name, UID: a.UID, Home: a.Home, DataHome: getenv("XDG_DATA_HOME"), MachineID: machineID()}
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
@@ -60,9 +58,9 @@ var machineID = sync.OnceValue(func() string {
 	return ""
 })
 
-// Find returns the directories of an installation. If `data` or `run` is not empty, it replaces the
-// data directory or the runtime directory. By default, Find looks for the account's user-scope
-// installation, then for its system-scope installation, and then for the one that contains this program.
+// Find returns an installation's directories. If not empty, `data` overrides the data directory and `run` the
+// runtime directory. By default, Find looks for the account's user-scope installation, then for its
+// system-scope installation, and then for the one that contains this program.
 func Find(a account.Account, getenv func(string) string, data, run string) (place.Dirs, error) {
 	if data == "" {
 		d, err := Resolve(Local(a, getenv))

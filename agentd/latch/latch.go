@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// Latch is a setting that is on while one of its two files exists.
+// Latch is a flag that is on while its file exists in either the data directory or the runtime directory.
 type Latch struct{ lasting, temporary, word string }
 
 // Stop returns the latch that keeps the agent stopped.
@@ -64,22 +64,21 @@ func (l Latch) Clear() error {
 	return nil
 }
 
-// Present reports whether the latch is on. If the directories cannot be read, it returns false,
-// because nothing shows that a person has set it.
+// Present reports whether the latch is on. If the directories cannot be read, it assumes that the latch is off.
 func (l Latch) Present() bool { return l.inRuntime() || exists(l.lasting) }
 
 // Temporary reports whether the latch exists only in the runtime directory, which a reboot empties.
 // The service manager does not see such a latch.
 func (l Latch) Temporary() bool { return l.inRuntime() && !exists(l.lasting) }
 
-// inRuntime reports whether the temporary file exists. It ignores a file of another account, because
-// the runtime directory can be below /tmp.
+// inRuntime reports whether the temporary file exists. It ignores a file owned by another account, because the
+// runtime directory may be under /tmp.
 func (l Latch) inRuntime() bool {
 	_, err := durable.ReadPrivate(l.temporary, 256)
 	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil
 }
 
-// Persist moves a temporary latch to the data directory, if that can be written again.
+// Persist moves a temporary latch to the data directory if that directory has become writable.
 func (l Latch) Persist() {
 	if l.Temporary() && l.write(l.lasting) == nil && os.IsNotExist(os.Remove(l.temporary)) {
 		durable.Remove(l.lasting) // a person has cleared the latch meanwhile

@@ -5,10 +5,9 @@ import (
 	"regexp"
 )
 
-// WithoutPaths replaces every absolute path in lines of the log by "[path]" (R39). Errors of the
-// operating system name files, and even the paths of agentd's own files reveal the account's home.
-// A path can contain spaces, so it ends only before ": ", at the quote that ends its value, or at
-// the end of the line.
+// WithoutPaths replaces every absolute path in the log lines with "[path]" (R39). OS errors include paths, and
+// even those of agentd's own files reveal the account's home directory. Since a path may contain spaces, it is
+// taken to extend to the next ": ", double quote or end of line.
 func WithoutPaths(lines []byte) []byte {
 	// The expression is compiled here, so that an idle agent needs no memory for it.
 	path := regexp.MustCompile(`([ ="'(])/(?:\\.|:[^ "\n]|[^:"\n])+`)

@@ -61,8 +61,8 @@ func (q *Queue) run() {
 	}
 }
 
-// Flush waits until all lines that were queued before are written, but not longer
-// than limit. Call it before the process ends.
+// Flush waits until all lines queued so far are written, or until `limit` has passed. Call it before the
+// process ends.
 func (q *Queue) Flush(limit time.Duration) {
 	late := time.After(limit)
 	flushed := make(chan struct{})

@@ -17,7 +17,7 @@ const pollEvery = 200 * time.Millisecond
 
 // Print writes the last n lines of the log at path to w. It reads only the files, so it works in any
 // process, and also while agentd is down. If follow is set, Print then writes new lines until the
-// context ends. A missing log is an empty log.
+// context ends. A missing log is treated as empty.
 func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) error {
 	var at position
 	defer func() { at.f.Close() }()
@@ -39,8 +39,8 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 	return err
 }
 
-// position is the file that Print has read last. The file stays open, because agentd can rename it
-// before Print has read its end.
+// position holds the file that Print is reading. It stays open, because agentd may rotate the log before Print
+// reaches the end.
 type position struct{ f *os.File }
 
 // advance copies the rest of the open file to w. If path names another file now, advance continues

@@ -10,9 +10,8 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// addEnvironmentD appends the variables of the *.conf files in dirs, in the order of their names. A
-// file hides one of the same name in an earlier directory. Like systemd, it skips a file that it cannot
-// read.
+// addEnvironmentD appends the variables from the *.conf files in dirs, in file name order. A file overrides one
+// with the same name in an earlier directory. As in systemd, unreadable files are skipped.
 func addEnvironmentD(env []string, dirs ...string) []string {
 	files := map[string]string{}
 	for _, dir := range dirs {
@@ -52,10 +51,10 @@ func addAssignments(env []string, text string) []string {
 	return env
 }
 
-// maxNesting limits the depth of ${A:-${B:-…}}. Deeper text stays as it is.
+// maxNesting limits the depth of ${A:-${B:-…}}. Anything deeper is left unexpanded.
 const maxNesting = 16
 
-// expand replaces the variables in s, and subtracts the length of their values from room.
+// expand replaces the variables in s, and subtracts the length of their values from the byte budget *room.
 func expand(s string, env []string, room *int, depth int) string {
 	if depth > maxNesting {
 		return s
@@ -84,7 +83,7 @@ func expand(s string, env []string, room *int, depth int) string {
 	}
 }
 
-// closingBrace returns the index of the first } in s that has no { of its own, or -1.
+// closingBrace returns the index of the first unmatched } in s, or -1.
 func closingBrace(s string) int {
 	open := 0
 	for i, c := range s {

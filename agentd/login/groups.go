@@ -11,16 +11,16 @@ import (
 	"sync/atomic"
 )
 
-// Groups notices that the account's groups differ from those of this process. A process cannot change
-// its groups, so it keeps a group that the account has lost. Groups is safe for concurrent use.
+// Groups detects when the account's groups differ from those of this process. A running process keeps its
+// groups even after the account is removed from one. Groups is safe for concurrent use.
 type Groups struct {
 	Account string
-	// Inherited means that this process got its groups from a long-running service manager, so they can
-	// be outdated from the start. If it is false, a difference at startup counts as intended, as with
+	// Inherited means that this process got its groups from a long-running service manager, so they may be
+	// outdated from the start. Otherwise, a difference at startup is assumed to be intentional, as with
 	// SupplementaryGroups= or in a container.
 	Inherited bool
-	// AtStart has the account's groups when this process began. If it is nil, the first comparison sets
-	// it. A program that replaces this one in the same process must get the value.
+	// AtStart holds the groups that the account had when this process began. If it is nil, the first comparison
+	// sets it. It must be passed on when agentd restarts with exec.
 	AtStart []int
 
 	mu      sync.Mutex   // held during a comparison
@@ -48,7 +48,8 @@ func (g *Groups) Outdated() bool { return g.written.Load() != groupFileTime() }
 // Change returns the result of the last comparison, or nil if the groups were the same.
 func (g *Groups) Change() *GroupChange { return g.last.Load() }
 
-// Compare asks the system for the account's groups. If it gets no answer, the last result stays.
+// Compare looks up the account's groups and compares them with those of this process. If the lookup fails, the
+// previous result is kept.
 func (g *Groups) Compare(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -85,7 +86,7 @@ func (g *Groups) difference(own, now []int) *GroupChange {
 	return &c
 }
 
-// without returns the sorted IDs that are in all but not in some.
+// without returns the sorted IDs that are in `all` but not in `some`.
 func without(all, some []int) []int {
 	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(id int) bool { return slices.Contains(some, id) })
 }

@@ -15,7 +15,7 @@ import (
 const (
 	// resources is the number of resource limits on Linux. Other systems have fewer.
 	resources = 16
-	// askTimeout limits each program that this package runs.
+	// askTimeout is the timeout for each program that this package runs.
 	askTimeout = 3 * time.Second
 )
 
@@ -26,7 +26,8 @@ func Inherited(ctx context.Context) (all []wire.Limit) {
 		if syscall.Getrlimit(resource, &l) != nil {
 			continue
 		}
-		// The Go runtime raises this limit for its own process, and shows the original only to children.
+		// The Go runtime raises this limit for itself and restores the original in child processes, so ask a
+		// child.
 		if resource == syscall.RLIMIT_NOFILE {
 			if n, err := strconv.ParseUint(output(ctx, "/bin/sh", "-c", "ulimit -Sn"), 10, 64); err == nil {
 				l.Cur = n
@@ -50,7 +51,7 @@ func output(ctx context.Context, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Limits compares the limits of logins with those of this process. The zero value is ready to use.
+// Limits compares a login's resource limits with those of this process. The zero value is ready to use.
 type Limits struct {
 	once sync.Once
 	own  []wire.Limit

@@ -5,7 +5,7 @@
 // its own state (Read) and exchanges it for a token. Work that is requested with this token starts
 // with that state. Two persons who share an account therefore never get each other's variables.
 //
-// Orders have no connection. They get the login that `fleet install` has stored (Keep).
+// Orders have no SSH connection. They use the login state that `fleet install` stored (see Keep).
 //
 // The package does not know HTTP or how sessions start.
 package login
@@ -27,7 +27,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// maxEnv limits the variables of a login, in bytes.
+// maxEnv is the maximum total size of a login's environment variables, in bytes.
 const maxEnv = 128 << 10
 
 // ownVariables are not copied from a login. Either they describe one connection or shell, or agentd
@@ -36,7 +36,7 @@ var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
 
-// Read returns the login of this process, with the variables of environment.d(5) added.
+// Read returns this process's environment, umask and limits, plus the variables from environment.d(5).
 func Read(ctx context.Context, home string) *wire.SSHLogin {
 	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: Inherited(ctx)}
 	syscall.Umask(l.Umask)
@@ -48,25 +48,25 @@ func Read(ctx context.Context, home string) *wire.SSHLogin {
 	return l
 }
 
-// Check returns an error if no process can start with the login.
+// Check returns an error if the login's variables, umask or limits are malformed or too large.
 func Check(l *wire.SSHLogin) error {
 	size := 0
 	for _, kv := range l.Env {
 		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
-			return errors.New("a variable of the login is not K=V")
+			return errors.New("a login variable is not K=V")
 		}
 		size += len(kv)
 	}
 	switch {
 	case size > maxEnv:
-		return fmt.Errorf("the variables of the login have %d bytes (limit %d)", size, maxEnv)
+		return fmt.Errorf("the login environment is too large: %d bytes (limit %d)", size, maxEnv)
 	case l.Umask&^0o777 != 0, len(l.Limits) > resources:
-		return errors.New("the umask or the limits of the login are invalid")
+		return errors.New("the login has an invalid umask or too many resource limits")
 	}
 	return nil
 }
 
-// Keep stores the login for orders in the data directory.
+// Keep stores the login in the data directory, for orders to use.
 func Keep(data string, l *wire.SSHLogin) error {
 	if err := Check(l); err != nil {
 		return err
@@ -96,7 +96,7 @@ func Kept(data string) (*wire.SSHLogin, error) {
 
 type contextKey struct{}
 
-// With returns a context for work that starts with the login. l can be nil.
+// With returns a context that carries the login l, which may be nil.
 func With(ctx context.Context, l *wire.SSHLogin) context.Context {
 	return context.WithValue(ctx, contextKey{}, l)
 }
@@ -114,8 +114,9 @@ func Umask(ctx context.Context, service int) int {
 	return service
 }
 
-// Environ appends the variables of the context's login to those of the service. The last value of a
-// variable wins. PATH also keeps the service's directories, so that scripts still find the programs there.
+// Environ returns the service's environment followed by the variables from the login in ctx. The last value of
+// a variable wins. The service's PATH entries are appended to the login's, so that scripts still find programs
+// in those directories.
 func Environ(ctx context.Context, service []string) []string {
 	l := of(ctx)
 	if l == nil {
