@@ -21,8 +21,13 @@ import (
 
 // Main runs one command and returns its exit code.
 func Main(args []string, std command.IO, version string) int {
-	app := &command.App{
-		Name: "agentd", Summary: "connect this machine to its plane, and serve people who work on it", Version: version,
+	return App(version).Main(args, std)
+}
+
+// App describes the commands of agentd.
+func App(version string) *command.App {
+	return &command.App{
+		Name: "agentd", Summary: "connect this machine to its plane, and serve people who work on it", Version: version, Examples: examples,
 		Flags: []ufcli.Flag{
 			&ufcli.StringFlag{Name: "data", Usage: "the agent's data `DIR`"},
 			&ufcli.StringFlag{Name: "runtime", Usage: "the `DIR` of the agent's sockets"},
@@ -33,7 +38,6 @@ func Main(args []string, std command.IO, version string) int {
 			updateCommand(), uninstallCommand(), versionCommand(version), overseeCommand(), finishUninstallCommand(),
 		},
 	}
-	return app.Main(args, std)
 }
 
 // dirs finds the directories of the installation that the command is for.

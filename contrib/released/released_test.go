@@ -22,7 +22,7 @@ func parse(text string) (p page) {
 			continue
 		}
 		entry, indented := strings.CutPrefix(line, "  ")
-		if !indented || entry == "" || entry[0] == ' ' || strings.HasPrefix(section, "Topics") {
+		if !indented || entry == "" || entry[0] == ' ' || strings.HasPrefix(section, "Topics") || section == "Examples:" {
 			continue
 		}
 		for i, word := range strings.Fields(entry) {
@@ -118,7 +118,8 @@ func TestCommandsAndFlagsStay(t *testing.T) {
 				below := slices.ContainsFunc(is.commands, func(c string) bool {
 					return slices.Contains(after[strings.TrimSpace(command+" "+c)].flags, f)
 				})
-				if !slices.Contains(is.flags, f) && !below {
+				global := slices.Contains(after[""].flags, f) // only the first page lists these flags
+				if !slices.Contains(is.flags, f) && !below && !global {
 					t.Errorf("%s %s has no %s any more", name, command, f)
 				}
 			}

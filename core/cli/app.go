@@ -3,26 +3,32 @@ package cli
 import (
 	"context"
 	"os"
-	"os/exec"
 	"slices"
-	"strings"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
 )
 
 // Main runs fleet-front and returns its exit code.
 func Main(args []string, std command.IO, version string) int {
-	app := &command.App{Name: "fleet", Summary: "manage machines that accept no inbound connections", Version: version,
-		Flags: operator.CommonFlags(), Signals: true, Commands: Commands(version), Topics: topics, Unknown: external,
-		Config: func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(std.Getenv)) },
-	}
+	app := App(std.Getenv, version)
 	passOn(app.Commands)
+	whole := func() *command.App { return App(std.Getenv, version) }
+	app.Commands = append(app.Commands, command.ManualCommand(whole, "1"),
+		command.CompleteCommand(whole, command.Completer{Values: completeValues, External: completeExternal}))
 	return app.Main(args, std)
+}
+
+// App describes fleet as people see it, with the commands of both fleet-front and fleet-host.
+func App(getenv func(string) string, version string) *command.App {
+	return &command.App{Name: "fleet", Summary: "manage machines that accept no inbound connections", Version: version,
+		Flags: operator.CommonFlags(), Signals: true, Commands: Commands(version), Topics: topics, Examples: Examples,
+		External: func() []*command.Command { return externalCommands(getenv("PATH")) },
+		Config:   func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
+	}
 }
 
 // Commands returns every command of fleet, in the order of fleet help. Commands that need SSH or
@@ -36,7 +42,7 @@ func Commands(version string) []*command.Command {
 		proxyCommand(), sshConfigCommand(),
 	}, DataPath(overLinks()), []*command.Command{
 		signersCommand(), auditCommand(), tokenCommand(), personCommand(),
-		pluginCommand(), artifactCommand(version), muxCommand(), versionCommand(version),
+		pluginCommand(), artifactCommand(version), muxCommand(), configCommand(), command.CompletionCommand(groupTools), versionCommand(version),
 	})
 }
 
@@ -63,24 +69,4 @@ func becomeHost(name []string) func(context.Context, command.IO, []string) int {
 		command.PrintError(std.Stderr, "fleet", f)
 		return f.Exit
 	}
-}
-
-// external runs the program fleet-NAME from PATH, as git does for its commands. It does not run the
-// helper programs and plugins of fleet itself.
-func external(_ context.Context, std command.IO, name string, args []string) (exit int, known bool) {
-	if wire.CheckName(name) != nil || name == "host" || name == "plugins" {
-		return 0, false
-	}
-	for _, kind := range []string{"transport-", "service-", "probe-"} {
-		if strings.HasPrefix(name, kind) {
-			return 0, false
-		}
-	}
-	program, err := exec.LookPath("fleet-" + name)
-	if err != nil {
-		return 0, false
-	}
-	err = syscall.Exec(program, append([]string{"fleet-" + name}, args...), os.Environ())
-	command.NewText(std.Stderr).Printf("fleet: cannot run %s: %s\n", program, err)
-	return fault.Failure, true
 }

@@ -38,7 +38,6 @@ invitations.
 The login session ends after 12 hours.`,
 		Flags: append(command.JSONFlags(false),
 			&ufcli.StringFlag{Name: "invite-file", Usage: "`FILE` with the invitation for this key, or - for standard input"},
-			&ufcli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as planed init printed it"},
 			&ufcli.StringFlag{Name: "key", Usage: keyUsage})}
 }
 

@@ -57,9 +57,11 @@ An interrupt is passed to the commands that exec runs. All other commands stop.`
 	{Name: "environment", Summary: "configuration, variables and files", Text: `
 A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml,
 and that file overrides /etc/fleet/config.toml. The keys in these files are plane,
-token_file, no_input, no_mux, updates, verbose and parallel. An unknown key is an error.
+ca_pin, token_file, no_input, no_mux, updates, verbose and parallel. An unknown key is an error.
+fleet config shows each value and where it comes from.
 
   FLEET_PLANE         URL of the plane
+  FLEET_CA_PIN        pin of the plane's root key; a token then needs no login
   FLEET_TOKEN_FILE    private file with an automation token
   FLEET_NO_INPUT      never prompt
   FLEET_NO_MUX        share no SSH connection with other commands

@@ -32,6 +32,9 @@ type App struct {
 	Flags    []cli.Flag // the flags that every command has
 	Commands []*Command
 	Topics   []Topic
+	// Examples has the examples for the help. A line such as "== file cat" starts those of one command.
+	// Each example is one line of comment that starts with "# ", and then the lines to type.
+	Examples string
 
 	// Signals makes SIGINT and SIGTERM cancel the context of a command. It is false for a
 	// daemon that handles signals itself.
@@ -39,10 +42,10 @@ type App struct {
 	// Config, if set, returns values from the configuration by flag name. A value is used only if
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)
-	// Unknown, if set, is called for a command that is not in the table. name is that command, and
-	// args has all other words of the command line. Unknown returns known=false if it has no such
-	// command either.
-	Unknown func(ctx context.Context, io IO, name string, args []string) (exit int, known bool)
+	// External, if set, returns commands that other programs implement. It is called only for help,
+	// completion and unknown commands. Their Run gets the flags before the command's name as flags, and
+	// all words except that name as arguments.
+	External func() []*Command
 }
 
 // Topic is a page of help that does not describe a command.
@@ -308,12 +311,7 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 		case inv.help:
 			return a.showHelp(std, inv)
 		case inv.missing:
-			if a.Unknown != nil && inv.unknown != "" && len(inv.path) == 0 {
-				if code, known := a.Unknown(ctx, std, inv.unknown, inv.raw); known {
-					return code
-				}
-			}
-			err = a.unknownCommand(inv)
+			err = a.runExternal(ctx, inv, std)
 		case inv.leaf.Raw != nil:
 			return inv.leaf.Raw(ctx, std, inv.raw)
 		default:
@@ -376,33 +374,9 @@ func asExit(err error, target **Exit) bool {
 
 // invoke checks the arguments, reads the flags and the configuration, and runs the command.
 func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
-	leaf := inv.leaf
-	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
-		return fault.Usagef("%s", countWords(inv.args, leaf)).WithHint("usage: %s", a.usageLine(inv))
-	}
-	if leaf.Rest == RestRequired && len(inv.rest) == 0 {
-		return fault.Usagef("the command to run is missing").WithHint("usage: %s", a.usageLine(inv))
-	}
-	var config map[string]string
-	if a.Config != nil && !leaf.NoConfig {
-		var err error
-		if config, err = a.Config(); err != nil {
-			return err
-		}
-	}
-	values, err := inv.parseFlags(ctx)
+	call, err := a.prepare(ctx, inv, std)
 	if err != nil {
-		return fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
+		return err
 	}
-	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
-		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
-	for name, value := range config {
-		if known(inv.flags, name) && !values.IsSet(name) {
-			if err := values.Set(name, value); err != nil {
-				return fault.Usagef("configuration: %s", unfit(name, err.Error()))
-			}
-			call.config[name] = true
-		}
-	}
-	return leaf.Run(ctx, call)
+	return inv.leaf.Run(ctx, call)
 }

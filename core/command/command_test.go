@@ -215,15 +215,17 @@ func FuzzResolve(f *testing.F) {
 	})
 }
 
-func TestUnknownIsCalledOnlyForTopLevelCommands(t *testing.T) {
+func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	var name string
 	var words []string
 	app := &App{Name: "fleet", Summary: "x",
 		Flags:    []cli.Flag{&cli.StringFlag{Name: "plane"}},
 		Commands: []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
-		Unknown: func(_ context.Context, _ IO, n string, args []string) (int, bool) {
-			name, words = n, args
-			return 7, true
+		External: func() []*Command {
+			return []*Command{{Name: "hello", Run: func(_ context.Context, c *Call) error {
+				name, words = "hello", c.Args
+				return &Exit{Status: 7}
+			}}}
 		},
 	}
 	std := IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &strings.Builder{}, Getenv: func(string) string { return "" }}

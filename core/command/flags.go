@@ -40,15 +40,6 @@ func (inv *invocation) parseFlags(ctx context.Context) (*cli.Context, error) {
 	}
 	values := cli.NewContext(nil, set, nil)
 	values.Context, values.Command.Flags = ctx, inv.flags
-	var missing []string
-	for _, f := range inv.flags {
-		if r, ok := f.(cli.RequiredFlag); ok && r.IsRequired() && !values.IsSet(namesOf(f)[0]) {
-			missing = append(missing, dashed(namesOf(f)[0]))
-		}
-	}
-	if len(missing) > 0 {
-		return nil, errors.New(are(missing) + " missing")
-	}
 	return values, nil
 }
 

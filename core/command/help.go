@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -16,7 +17,7 @@ import (
 // resolveHelp resolves the arguments of `help [COMMAND… | TOPIC]`.
 func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) {
 	inv.help = true
-	table := a.Commands
+	table := slices.Concat(a.Commands, a.external())
 	for i, name := range names {
 		if strings.HasPrefix(name, "-") {
 			continue
@@ -75,6 +76,9 @@ func commandLine(program, word string, path []*Command) string {
 	return program
 }
 
+// fullName returns the name of a command with its groups, such as "person key add".
+func fullName(path []*Command) string { return strings.TrimSpace(commandLine("", "", path)) }
+
 func joined(first, then string) string {
 	if first == "" {
 		return then
@@ -111,14 +115,14 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		fmt.Fprintln(w, paragraphs(inv.topic))
 	case inv.leaf == nil:
 		fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-		listCommands(w, a.Commands)
+		listCommands(w, slices.Concat(a.Commands, a.external()))
 		if len(a.Topics) > 0 {
 			fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
 			for _, t := range a.Topics {
 				listed(w, t.Name, 12, t.Summary)
 			}
 		}
-		listFlags(w, a.Flags)
+		listFlags(w, "Global flags, for every command", a.Flags)
 	default:
 		fmt.Fprintf(w, "%s\n\n%s\n", Wrap("Usage: "+a.usageLine(inv), "    "), Wrap(upperFirst(inv.leaf.Summary)+".", ""))
 		if inv.leaf.Help != "" {
@@ -126,7 +130,16 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		}
 		listCommands(w, inv.leaf.Sub)
 		listCommands(w, inv.leaf.Verbs)
-		listFlags(w, inv.flags)
+		listFlags(w, "Flags", inv.flags[len(a.Flags):])
+		for i, example := range a.examplesOf(inv.path) {
+			if i == 0 {
+				fmt.Fprint(w, "\nExamples:")
+			}
+			fmt.Fprintf(w, "\n  %s\n", strings.ReplaceAll(example, "\n", "\n  "))
+		}
+		if len(a.Flags) > 0 {
+			fmt.Fprintf(w, "\n%s help lists the global flags.\n", a.Name)
+		}
 	}
 	if err := page.Flush(); err != nil {
 		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
@@ -221,41 +234,50 @@ func shownFlags(flags []cli.Flag) (shown []cli.Flag) {
 	return shown
 }
 
-func listFlags(w io.Writer, flags []cli.Flag) {
-	if len(flags) == 0 {
-		return
-	}
-	fmt.Fprintf(w, "\nFlags:\n")
-	for _, f := range shownFlags(flags) {
-		var names []string
-		for _, n := range f.Names() {
-			if len(n) == 1 {
-				names = append([]string{"-" + n}, names...)
-			} else {
-				names = append(names, "--"+n)
-			}
+func listFlags(w io.Writer, heading string, flags []cli.Flag) {
+	for i, f := range shownFlags(flags) {
+		if i == 0 {
+			fmt.Fprintf(w, "\n%s:\n", heading)
 		}
-		head, usage := strings.Join(names, ", "), ""
-		if d, ok := f.(cli.DocGenerationFlag); ok {
-			usage = d.GetUsage()
-			if d.TakesValue() {
-				value := "VALUE"
-				// As in urfave/cli, a word in back quotes in the usage text is the name of the
-				// flag's value.
-				if before, after, ok := strings.Cut(usage, "`"); ok {
-					if word, tail, ok := strings.Cut(after, "`"); ok {
-						value, usage = word, before+word+tail
-					}
-				}
-				head += " " + value
-			}
-			if v := d.GetValue(); d.TakesValue() && v != "" && v != "0s" && v != "0" && v != "[]" {
-				usage += " (default " + v + ")"
-			}
-			if env := d.GetEnvVars(); len(env) > 0 {
-				usage += " [$" + strings.Join(env, ", $") + "]"
-			}
-		}
+		head, usage := describeFlag(f)
 		listed(w, head, 26, usage)
 	}
+}
+
+// describeFlag returns how a flag is typed, and its description with the default and the variable.
+func describeFlag(f cli.Flag) (head, usage string) {
+	var names []string
+	for _, n := range namesOf(f) {
+		if len(n) == 1 {
+			names = append([]string{"-" + n}, names...)
+		} else {
+			names = append(names, "--"+n)
+		}
+	}
+	value, usage := valueName(f)
+	if d, ok := f.(cli.DocGenerationFlag); ok {
+		if v := d.GetValue(); d.TakesValue() && v != "" && v != "0s" && v != "0" && v != "[]" {
+			usage += " (default " + v + ")"
+		}
+		if env := d.GetEnvVars(); len(env) > 0 {
+			usage += " [$" + strings.Join(env, ", $") + "]"
+		}
+	}
+	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage
+}
+
+// valueName returns the name of a flag's value, and the usage text of the flag. As in urfave/cli, the
+// name is the word in back quotes in that text. It is "" if the flag takes no value.
+func valueName(f cli.Flag) (name, usage string) {
+	d, ok := f.(cli.DocGenerationFlag)
+	if !ok {
+		return "", ""
+	}
+	if !d.TakesValue() {
+		return "", d.GetUsage()
+	}
+	if parts := strings.SplitN(d.GetUsage(), "`", 3); len(parts) == 3 {
+		return parts[1], strings.Join(parts, "")
+	}
+	return "VALUE", d.GetUsage()
 }

@@ -24,6 +24,8 @@ type invocation struct {
 	topic   string
 	missing bool   // the command line names a command that does not exist
 	unknown string // the name of the command that does not exist; it can be empty
+
+	lacksValue cli.Flag // the last word is this flag, and its value is missing
 }
 
 // resolve finds the command and normalizes the flags. Flags of the whole program can come before
@@ -168,12 +170,14 @@ func (a *App) line(parts ...[]string) string {
 	return a.Name + " " + Quote(slices.Concat(parts...)...)
 }
 
+// plain reports whether a character needs no quoting in a shell.
+func plain(r rune) bool {
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
+}
+
 // Quote joins words to a command line for a POSIX shell. It quotes only the words that need
 // quotes, and replaces control characters.
 func Quote(words ...string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
-	}
 	quoted := make([]string, len(words))
 	for i, word := range words {
 		if quoted[i] = printable.Line(word); word == "" || strings.TrimFunc(word, plain) != "" {
@@ -261,6 +265,7 @@ func (inv *invocation) take(f cli.Flag, shown, value string, given bool, args []
 		inv.normal = append(inv.normal, name)
 		return 1, nil
 	case len(args) < 2:
+		inv.lacksValue = f
 		return 0, fault.Usagef("flag %s needs a value", shown)
 	default:
 		inv.normal = append(inv.normal, name+"="+args[1])

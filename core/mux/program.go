@@ -14,9 +14,9 @@ func Executable() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot find fleet's own directory: %w", err)
 	}
-	program, found, missing := quick.Helper(self, "fleet-host")
+	program, found, searched := quick.Helper(self, "fleet-host")
 	if !found {
-		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host: neither %s nor %s exists", missing[0], missing[1]).
+		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host in %s", searched).
 			WithHint("install fleet's programs into one directory")
 	}
 	return program, nil

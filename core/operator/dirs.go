@@ -55,11 +55,15 @@ func (d Dirs) Data() (string, error) {
 
 // State returns the state directory.
 func (d Dirs) State() (string, error) {
-	h, err := d.xdg("XDG_STATE_HOME", ".local/state")
-	if err != nil {
-		return "", err
+	dir, err := d.xdg("XDG_STATE_HOME", ".local/state")
+	if err == nil {
+		dir, err = d.private(filepath.Join(dir, "fleet"))
+		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
+			return dir, err
+		}
 	}
-	return d.private(filepath.Join(h, "fleet"))
+	// An account in a container often has no home directory that it can write to.
+	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 
 // Cache returns the cache directory. It returns an error if the directory would be in the home

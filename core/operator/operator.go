@@ -8,7 +8,10 @@
 package operator
 
 import (
+	"errors"
+
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
 )
@@ -35,5 +38,13 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 
 // CurrentPlane returns the plane that the call selects. It needs no login session.
 func CurrentPlane(c *command.Call) (*Plane, error) {
-	return DirsOf(c.Getenv).OpenPlane(c.String("plane"))
+	d, url := DirsOf(c.Getenv), c.String("plane")
+	if pin := c.String("ca-pin"); pin != "" {
+		return d.openPinned(c.Context.Context, url, pin)
+	}
+	p, err := d.OpenPlane(url)
+	if errors.Is(err, ErrNoPlane) && c.String("token-file") != "" {
+		err = fault.Of(err).WithHint("a token needs no login: set FLEET_PLANE to the URL and FLEET_CA_PIN to the pin that planed status prints")
+	}
+	return p, err
 }

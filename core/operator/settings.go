@@ -19,6 +19,7 @@ import (
 func CommonFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "plane", Usage: "`URL` of the plane (default: the plane of the last login)", EnvVars: []string{"FLEET_PLANE"}},
+		&cli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as planed init printed it; system for a public certificate", EnvVars: []string{"FLEET_CA_PIN"}},
 		&cli.StringFlag{Name: "token-file", Usage: "private `FILE` with an automation token, to use instead of a login session", EnvVars: []string{"FLEET_TOKEN_FILE"}},
 		&cli.BoolFlag{Name: "no-input", Usage: "never prompt; fail and name the missing flag", EnvVars: []string{"FLEET_NO_INPUT"}},
 		&cli.BoolFlag{Name: "no-mux", Usage: "share no SSH connection with other commands", EnvVars: []string{"FLEET_NO_MUX"}},
@@ -39,6 +40,7 @@ const (
 // file is config.toml. Each key sets the flag with the same name, with - instead of _.
 type file struct {
 	Plane     *string `toml:"plane"`
+	CAPin     *string `toml:"ca_pin"`
 	TokenFile *string `toml:"token_file"`
 	NoInput   *bool   `toml:"no_input"`
 	Verbose   *bool   `toml:"verbose"`
@@ -50,7 +52,13 @@ type file struct {
 // LoadSettings reads the configuration files and returns their values by flag name. A missing
 // file is not an error, but an unknown key is.
 func LoadSettings(d Dirs) (map[string]string, error) {
-	out := map[string]string{}
+	values, _, err := readSettings(d)
+	return values, err
+}
+
+// readSettings is like LoadSettings, and also returns the file that each value comes from.
+func readSettings(d Dirs) (values, from map[string]string, err error) {
+	values, from = map[string]string{}, map[string]string{}
 	files := d.ConfigFiles()
 	for i := len(files) - 1; i >= 0; i-- {
 		b, err := textfile.ReadFile(files[i], 1<<20)
@@ -58,34 +66,35 @@ func LoadSettings(d Dirs) (map[string]string, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot read configuration: %w", err)
+			return nil, nil, fmt.Errorf("cannot read configuration: %w", err)
 		}
 		var f file
 		meta, err := toml.Decode(string(b), &f)
 		if err != nil {
-			return nil, fault.Usagef("cannot read configuration: %s: %s", files[i], err)
+			return nil, nil, fault.Usagef("cannot read configuration: %s: %s", files[i], err)
 		}
 		if unknown := meta.Undecoded(); len(unknown) > 0 {
-			return nil, fault.Usagef("cannot read configuration: %s: unknown key %q", files[i], unknown[0].String())
+			return nil, nil, fault.Usagef("cannot read configuration: %s: unknown key %q", files[i], unknown[0].String())
 		}
 		set := func(name string, v *string) {
 			if v != nil {
-				out[name] = *v
+				values[name], from[name] = *v, files[i]
 			}
 		}
 		set("plane", f.Plane)
+		set("ca-pin", f.CAPin)
 		set("token-file", f.TokenFile)
 		set("updates", f.Updates)
 		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux} {
 			if v != nil {
-				out[name] = strconv.FormatBool(*v)
+				set(name, new(strconv.FormatBool(*v)))
 			}
 		}
 		if f.Parallel != nil {
-			out["parallel"] = strconv.Itoa(*f.Parallel)
+			set("parallel", new(strconv.Itoa(*f.Parallel)))
 		}
 	}
-	return out, nil
+	return values, from, nil
 }
 
 // SSHFlags returns the flags of ssh that every command with a HOST argument accepts.

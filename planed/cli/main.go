@@ -18,10 +18,20 @@ import (
 
 // Main runs planed and returns its exit code.
 func Main(args []string, io command.IO, version string) int {
-	app := &command.App{
-		Name:    "planed",
-		Summary: "the control plane of fleet",
-		Version: version,
+	app := App(version)
+	keepOwner(app.Commands)
+	whole := func() *command.App { return app }
+	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
+	return app.Main(args, io)
+}
+
+// App describes the commands of planed.
+func App(version string) *command.App {
+	return &command.App{
+		Name:     "planed",
+		Summary:  "the control plane of fleet",
+		Version:  version,
+		Examples: examples,
 		Commands: []*command.Command{
 			initCommand(),
 			serveCommand(version),
@@ -33,6 +43,7 @@ func Main(args []string, io command.IO, version string) int {
 			restoreCommand(),
 			recoverCommand(),
 			caCommand(),
+			command.CompletionCommand(""),
 			{
 				Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 				Run: func(_ context.Context, c *command.Call) error {
@@ -45,8 +56,6 @@ func Main(args []string, io command.IO, version string) int {
 			},
 		},
 	}
-	keepOwner(app.Commands)
-	return app.Main(args, io)
 }
 
 // keepOwner changes all commands so that new files in the data directory belong to

@@ -32,6 +32,7 @@ import (
 // plane is a running planed with its own data directory, and a person's login session. Its
 // methods return errors, because some scripts expect them.
 type plane struct {
+	pin                   string
 	dir, url, addr, roots string
 
 	token    secret.Text
@@ -82,6 +83,7 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 	if err := p.start(ctx, steady); err != nil {
 		return nil, err
 	}
+	p.pin = doc.CAPin
 	if p.roots, err = planeclient.VerifyPin(ctx, p.url, doc.CAPin); err != nil {
 		return nil, err
 	}

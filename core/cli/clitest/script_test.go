@@ -96,7 +96,7 @@ func current(ts *testscript.TestScript) *plane {
 }
 
 // cmdPlane is the script command `plane new|stop|start|quick`. new creates a plane, logs dana in,
-// and sets $PLANE to its URL and $PLANE_DIR to its data directory. `plane start` starts that plane
+// and sets $PLANE to its URL, $PIN to its pin and $PLANE_DIR to its data directory. `plane start` starts that plane
 // again with the check interval steady, and `plane quick` with the interval quick.
 func cmdPlane(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
@@ -109,6 +109,7 @@ func cmdPlane(ts *testscript.TestScript, neg bool, args []string) {
 			planes.Store(ts, p)
 			ts.Defer(func() { p.stop(); planes.Delete(ts) })
 			ts.Setenv("PLANE", p.url)
+			ts.Setenv("PIN", p.pin)
 			ts.Setenv("PLANE_DIR", p.dir)
 			return p.save(ctx, ts.Getenv)
 		case "stop":

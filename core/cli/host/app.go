@@ -28,7 +28,7 @@ func Main(args []string, std command.IO, b Build) int {
 	app := &command.App{
 		// Messages name the program fleet, because people typed that name.
 		Name: "fleet", Summary: "the commands that need SSH or plugins", Version: b.Version,
-		Flags: operator.CommonFlags(), Signals: true,
+		Flags: operator.CommonFlags(), Signals: true, Examples: cli.Examples,
 		Config:   func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(std.Getenv)) },
 		Commands: append(attach(b, cli.Commands(b.Version), ""), signStatementCommand(b), signChangeCommand(b), muxCommand(b)),
 	}

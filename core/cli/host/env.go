@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
@@ -100,12 +101,11 @@ func (e *env) artifactDirs() []string {
 		dirs = append(dirs, filepath.Join(d, "artifacts"))
 	}
 	if self, err := os.Executable(); err == nil {
-		if real, err := filepath.EvalSymlinks(self); err == nil {
-			self = real
+		for _, place := range quick.Places(self) {
+			dirs = append(dirs, filepath.Join(place, "artifacts"))
 		}
-		dirs = append(dirs, filepath.Join(filepath.Dir(self), "artifacts"))
 	}
-	return append(dirs, "/usr/lib/fleet/artifacts")
+	return dirs
 }
 
 // connector returns a Connector for machines whose host keys are pinned. To let a person confirm

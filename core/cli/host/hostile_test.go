@@ -69,7 +69,7 @@ var hostileLines = map[string]string{
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
 	"artifact build": "", "artifact bundle": "", "artifact verify": "", "artifact trust": "",
-	"mux start": "", "mux status": "", "mux stop": "", "version": "",
+	"mux start": "", "mux status": "", "mux stop": "", "version": "", "config": "", "completion": "",
 }
 
 // overSSH lists the commands that show texts of a machine only after they have connected to it over

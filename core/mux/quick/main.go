@@ -10,7 +10,8 @@ import (
 // program use all processors.
 func Main(args []string, version string, widen func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"
-	if !askVersion {
+	completes := len(args) > 1 && args[1] == "__complete" // the Tab key must not wait for a stuck fleet-host
+	if !askVersion && !completes {
 		exit, done, goOn := Try(args, widen)
 		if done {
 			return exit
@@ -21,9 +22,9 @@ func Main(args []string, version string, widen func()) int {
 	if err != nil {
 		return fail("cannot find fleet's own directory: "+err.Error(), "")
 	}
-	front, found, missing := Helper(exe, "fleet-front")
+	front, found, searched := Helper(exe, "fleet-front")
 	if !found {
-		return fail("cannot find fleet-front: neither "+missing[0]+" nor "+missing[1]+" exists", "install fleet's programs into one directory")
+		return fail("cannot find fleet-front in "+searched, "install fleet's programs into one directory")
 	}
 	// `fleet version` does not run fleet-front. It still fails if fleet-front is missing, because
 	// fleet is then not completely installed.

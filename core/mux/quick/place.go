@@ -3,23 +3,41 @@ package quick
 import (
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"syscall"
 )
 
-// packaged is the directory where Linux packages install the programs that are not in PATH.
-const packaged = "/usr/lib/fleet"
-
-// Helper looks for another program of fleet in the directory of exe, and then in /usr/lib/fleet. If
-// neither directory has it, found is false, and missing contains the two paths.
-func Helper(exe, name string) (program string, found bool, missing [2]string) {
-	places := [2]string{path.Join(path.Dir(resolved(exe)), name), packaged + "/" + name}
-	for _, p := range places {
-		if Build(p) != 0 {
-			return p, true, places
+// Places returns the directories that can contain the other programs of fleet and its artifacts, in
+// the order of the search. exe is the running program. If it is in PREFIX/bin, the second place is
+// PREFIX/lib/fleet.
+func Places(exe string) []string {
+	own := path.Dir(resolved(exe))
+	places := []string{own}
+	if path.Base(own) == "bin" {
+		places = append(places, path.Join(own, "../lib/fleet"))
+	}
+	for _, dir := range []string{"/usr/lib/fleet", "/usr/libexec/fleet"} {
+		if !slices.Contains(places, dir) {
+			places = append(places, dir)
 		}
 	}
-	return "", false, places
+	return places
+}
+
+// Helper looks for another program of fleet in Places. If the program is missing, searched lists the
+// directories, for an error message.
+func Helper(exe, name string) (program string, found bool, searched string) {
+	for i, dir := range Places(exe) {
+		if program = path.Join(dir, name); Build(program) != 0 {
+			return program, true, ""
+		}
+		if i > 0 {
+			searched += ", "
+		}
+		searched += dir
+	}
+	return "", false, searched
 }
 
 // Build returns a number that identifies the build of a program: the time at which its file was

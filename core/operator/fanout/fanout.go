@@ -33,6 +33,9 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
+// DefaultParallel is the default of --parallel.
+const DefaultParallel = 16
+
 // Spec describes how a person selects machines for a command, and how the command runs on them.
 type Spec struct {
 	// Does is the verb for a dry run, such as "stop".
@@ -120,7 +123,7 @@ func (s Spec) Flags() []ufcli.Flag {
 	if s.Cheap {
 		return append(f, &ufcli.IntFlag{Name: "max-failed", Usage: "stop after `N` failures; 0 means no limit"})
 	}
-	return append(f, &ufcli.IntFlag{Name: "parallel", Usage: "work on `N` machines at once", Value: 16},
+	return append(f, &ufcli.IntFlag{Name: "parallel", Usage: "work on `N` machines at once", Value: DefaultParallel},
 		&ufcli.IntFlag{Name: "max-failed", Usage: "start no more machines after `N` failures; 0 means no limit"})
 }
 

@@ -1,0 +1,71 @@
+package layout
+
+import (
+	"bytes"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	agentd "fleet.example/fleet/agentd/cli"
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/command"
+	planed "fleet.example/fleet/planed/cli"
+)
+
+func noVariables(string) string { return "" }
+
+func TestEveryCommandHasExamplesThatParse(t *testing.T) {
+	for dir, app := range map[string]*command.App{"core": cli.App(noVariables, "1"), "planed": planed.App("1"), "agentd": agentd.App("1")} {
+		if err := app.CheckExamples(t.Context()); err != nil {
+			t.Errorf("correct %s/cli/examples.txt:\n%v", dir, err)
+		}
+	}
+	if front, host := help(t, "fleet", "install"), help(t, "fleet-host", "install"); front != host || !strings.Contains(host, "\nExamples:\n") {
+		t.Errorf("want the same page with examples from both programs, got:\n%s\n%s", front, host)
+	}
+}
+
+func TestGlobalFlagsAreListedOnce(t *testing.T) {
+	const entry = "\n  --no-input "
+	root := help(t, "fleet")
+	if strings.Count(root, entry) != 1 {
+		t.Errorf("fleet help must list the global flags once:\n%s", root)
+	}
+	for _, name := range listed(root) {
+		if strings.Contains(help(t, "fleet", name), entry) {
+			t.Errorf("fleet help %s repeats the global flags", name)
+		}
+	}
+}
+
+func TestManualPagesShowTheHelp(t *testing.T) {
+	if _, err := exec.LookPath("groff"); err != nil {
+		t.Skip("groff is not installed (Debian package man-db)")
+	}
+	dir := t.TempDir()
+	for _, program := range []string{"fleet", "planed"} {
+		var out bytes.Buffer
+		if exit := programs[program]([]string{program, "__manual", dir}, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}); exit != 0 {
+			t.Fatal(out.String())
+		}
+		for _, name := range listed(help(t, program)) {
+			if found, _ := filepath.Glob(dir + "/*/" + program + "-" + name + ".?"); len(found) != 1 {
+				t.Errorf("%s %s has the pages %q, want one", program, name, found)
+			}
+		}
+	}
+	pages, _ := filepath.Glob(dir + "/*/*")
+	var warnings bytes.Buffer
+	groff := exec.Command("groff", append([]string{"-man", "-ww", "-Tutf8", "-P-cbou"}, pages...)...)
+	groff.Stderr = &warnings
+	text, err := groff.Output()
+	if err != nil || warnings.Len() > 0 {
+		t.Errorf("groff: %v: %s", err, &warnings)
+	}
+	for _, want := range []string{"fleet-person-key-add(1)", "--accept-lost-work", "[$FLEET_PLANE]", "130  interrupted", `-- sh -c 'df -h / | tail -n 1'`, "--owner dana \\\n"} {
+		if !bytes.Contains(text, []byte(want)) {
+			t.Errorf("no page contains %q", want)
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"net"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+// This file completes the values that only a machine knows. It uses only SSH connections that are
+// already open. A new connection can wait for the touch of a security key, run a ProxyCommand that
+// opens a browser, or start an automatic update. The Tab key must do none of this.
+
+// ifConnected calls ask() with the agent of a machine, if the shared fleet-host is connected to it.
+func ifConnected(ctx context.Context, c *command.Call, machine string, ask func(*agentclient.Client)) {
+	link, found, _ := operator.FindLink(storedLinks(c), machine, true)
+	o, err := mux.OptionsOf(c)
+	if !found || err != nil || o.Private {
+		return
+	}
+	host, err := mux.Running(ctx, o)
+	if host == nil || err != nil {
+		return
+	}
+	defer host.Close()
+	status, err := host.Call(ctx, mux.Hello{Op: mux.OpStatus})
+	if err != nil || status.Mux == nil || !slices.ContainsFunc(status.Mux.Connections, func(conn wire.MuxConnection) bool {
+		return conn.State == wire.MuxConnected && slices.Contains(conn.Machines, link.Machine)
+	}) {
+		return
+	}
+	s := &server{resolver: operator.SSHResolver, host: host}
+	t, err := s.link(ctx, c, fanout.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	if err != nil {
+		return
+	}
+	defer t.Close()
+	t.(*linked).host = withoutRoute{host}
+	a := agentclient.New(t)
+	defer a.Close()
+	ask(a)
+}
+
+// withoutRoute is a Host that never sends the SSH configuration, which fleet-host needs for a new connection.
+type withoutRoute struct{ Host }
+
+func (w withoutRoute) Do(ctx context.Context, h mux.Hello, _ mux.Route) (net.Conn, *mux.Answer, error) {
+	return w.Host.Do(ctx, h, nil)
+}
+
+func completeSessions(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	ifConnected(ctx, c, c.Arg(0), func(a *agentclient.Client) {
+		if all, err := a.Sessions(ctx); err == nil {
+			for _, s := range all.Sessions {
+				found = append(found, command.Candidate{Word: s.ID, Description: s.State + " " + s.Argv0})
+			}
+		}
+	})
+	return found
+}
+
+func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	machine := c.Arg(0)
+	for _, arg := range c.Args {
+		if p := parsePlace(arg); p.machine != "" {
+			machine = p.machine
+		}
+	}
+	ifConnected(ctx, c, machine, func(a *agentclient.Client) {
+		if all, err := a.Workspaces(ctx); err == nil {
+			for _, w := range all.Workspaces {
+				found = append(found, command.Candidate{Word: w.Name})
+			}
+		}
+	})
+	return found
+}
+
+const (
+	// maxListedBytes limits the memory for the names of one directory.
+	maxListedBytes = 4 << 20
+	// maxFollowed is the largest number of candidates at which fleet asks whether a link leads to a directory.
+	maxFollowed = 2
+)
+
+// completePaths returns the paths on a machine that continue the typed path. Each candidate starts with lead.
+func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
+	dir, start := path.Split(typed)
+	lead += dir
+	ifConnected(ctx, c, machine, func(a *agentclient.Client) {
+		if name := c.String("workspace"); name != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
+			w, err := a.Workspace(ctx, name)
+			if err != nil {
+				return
+			}
+			dir = w.Path + "/" + dir
+		}
+		types, size := map[string]string{}, 0
+		err := a.List(ctx, dir, func(f wire.FileInfo) error {
+			if fitsName(string(f.Name), start) {
+				types[string(f.Name)] = f.Type
+				size += len(f.Name) + len(f.Type)
+			}
+			if size > maxListedBytes {
+				return errors.New("too many names")
+			}
+			return nil
+		})
+		if err != nil {
+			return // with a part of the list, the shell could insert the wrong name
+		}
+		for name, kind := range types {
+			if kind == wire.FileSymlink && len(types) <= maxFollowed {
+				if target, err := a.Stat(ctx, dir+name, true); err == nil {
+					kind = target.Type
+				}
+			}
+			if kind == wire.FileDirectory {
+				name += "/"
+			}
+			found = append(found, command.Candidate{Word: lead + name})
+		}
+	})
+	return found
+}

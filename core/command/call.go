@@ -1,0 +1,90 @@
+package command
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// prepare checks that a command line is complete, and returns its call.
+func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, error) {
+	leaf := inv.leaf
+	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
+		return nil, fault.Usagef("%s", countWords(inv.args, leaf)).WithHint("usage: %s", a.usageLine(inv))
+	}
+	if leaf.Rest == RestRequired && len(inv.rest) == 0 {
+		return nil, fault.Usagef("the command to run is missing").WithHint("usage: %s", a.usageLine(inv))
+	}
+	c, err := a.call(ctx, inv, std)
+	if err != nil {
+		return nil, err
+	}
+	var missing []string
+	for _, f := range inv.flags {
+		if r, ok := f.(cli.RequiredFlag); ok && r.IsRequired() && !c.Context.IsSet(namesOf(f)[0]) {
+			missing = append(missing, dashed(namesOf(f)[0]))
+		}
+	}
+	if len(missing) > 0 {
+		return nil, fault.Usagef("%s missing", are(missing)).WithHint("usage: %s", c.Usage)
+	}
+	return c, nil
+}
+
+// call reads the flags, the environment and the configuration. The command line can be incomplete.
+func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) {
+	var config map[string]string
+	if a.Config != nil && (inv.leaf == nil || !inv.leaf.NoConfig) {
+		var err error
+		if config, err = a.Config(); err != nil {
+			return nil, err
+		}
+	}
+	values, err := inv.parseFlags(ctx)
+	if err != nil {
+		return nil, fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
+	}
+	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
+		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
+	for name, value := range config {
+		if known(inv.flags, name) && !values.IsSet(name) {
+			if err := values.Set(name, value); err != nil {
+				return nil, fault.Usagef("configuration: %s", unfit(name, err.Error()))
+			}
+			call.config[name] = true
+		}
+	}
+	return call, nil
+}
+
+// Typed reports whether the command line itself sets a flag. name is the first name of the flag.
+func (c *Call) Typed(name string) bool {
+	return slices.ContainsFunc(c.line.normal, func(f string) bool { return strings.HasPrefix(f+"=", "--"+name+"=") })
+}
+
+// external returns the commands of App.External that no command of the program hides.
+func (a *App) external() []*Command {
+	if a.External == nil {
+		return nil
+	}
+	return slices.DeleteFunc(a.External(), func(c *Command) bool { return c.Name == "help" || find(a.Commands, c.Name) != nil })
+}
+
+// runExternal runs the external command that the command line names, or returns the error for an
+// unknown command.
+func (a *App) runExternal(ctx context.Context, inv *invocation, std IO) error {
+	cmd := find(a.external(), inv.unknown)
+	if cmd == nil || len(inv.path) > 0 {
+		return a.unknownCommand(inv)
+	}
+	c, err := a.call(ctx, inv, std)
+	if err != nil {
+		return err
+	}
+	c.Args = inv.raw
+	return cmd.Run(ctx, c)
+}

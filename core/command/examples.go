@@ -1,0 +1,99 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// examplesOf returns the examples of a command. A group shows the first example of each command in it.
+func (a *App) examplesOf(path []*Command) (examples []string) {
+	if _, section, ok := strings.Cut("\n"+a.Examples, "\n== "+fullName(path)+"\n"); ok {
+		section, _, _ = strings.Cut(section, "\n== ")
+		for _, e := range strings.Split("\n"+strings.TrimSpace(section), "\n# ")[1:] {
+			examples = append(examples, "# "+e)
+		}
+		return examples
+	}
+	for _, sub := range path[len(path)-1].Sub {
+		all := a.examplesOf(append(slices.Clip(path), sub))
+		examples = append(examples, all[:min(1, len(all))]...)
+	}
+	return examples
+}
+
+// walk calls visit() with the path of every command that the help lists.
+func walk(table, above []*Command, visit func(path []*Command)) {
+	for _, c := range table {
+		if !c.Hidden {
+			path := append(slices.Clip(above), c)
+			visit(path)
+			walk(slices.Concat(c.Sub, c.Verbs), path, visit)
+		}
+	}
+}
+
+// CheckExamples returns an error if a command has no example that calls it, or if the program would
+// refuse the flags or the number of arguments of an example. It runs no command.
+func (a *App) CheckExamples(ctx context.Context) error {
+	var problems []error
+	names := map[string]bool{}
+	walk(a.Commands, nil, func(path []*Command) {
+		name, called := fullName(path), false
+		names[name] = true
+		for _, example := range a.examplesOf(path) {
+			for _, args := range a.callsIn(example) {
+				inv, err := a.checkLine(ctx, args)
+				if err != nil {
+					problems = append(problems, fmt.Errorf("%s: %w", a.line(args), err))
+				}
+				called = called || slices.Contains(inv.path, path[len(path)-1])
+			}
+		}
+		if !called {
+			problems = append(problems, fmt.Errorf("%s %s has no example", a.Name, name))
+		}
+	})
+	for line := range strings.SplitSeq(a.Examples, "\n") {
+		if name, ok := strings.CutPrefix(line, "== "); ok && !names[name] {
+			problems = append(problems, fmt.Errorf("%s has examples for %q, but no such command", a.Name, name))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// callsIn returns the arguments of each call of the program in an example. A call starts a line or
+// follows a pipe.
+func (a *App) callsIn(example string) (calls [][]string) {
+	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
+		words, _ := splitLine(line)
+		for i, word := range words {
+			if word != a.Name || i > 0 && words[i-1] != "|" {
+				continue
+			}
+			args := words[i+1:]
+			if end := slices.IndexFunc(args, func(w string) bool { return w == "|" || w == "<" || w == ">" }); end >= 0 {
+				args = args[:end]
+			}
+			calls = append(calls, args)
+		}
+	}
+	return calls
+}
+
+// checkLine parses a command line, and returns the usage error that the program would print.
+func (a *App) checkLine(ctx context.Context, args []string) (*invocation, error) {
+	inv, err := a.resolve(args)
+	switch {
+	case err != nil:
+		return inv, err
+	case inv.missing:
+		return inv, a.unknownCommand(inv)
+	case inv.help || inv.leaf.Raw != nil:
+		return inv, nil
+	}
+	_, err = a.prepare(ctx, inv, IO{})
+	return inv, err
+}

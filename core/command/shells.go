@@ -1,0 +1,130 @@
+package command
+
+import (
+	"context"
+	_ "embed"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// The scripts are the same for every program. PROGRAM stands for the program's name.
+var (
+	//go:embed shells/bash.sh
+	bashScript string
+	//go:embed shells/zsh
+	zshScript string
+	//go:embed shells/fish
+	fishScript string
+)
+
+// CompletionCommand returns the command that prints the completion script of a program. The script
+// calls the command of CompleteCommand.
+func CompletionCommand(group string) *Command {
+	return &Command{Name: "completion", Group: group, Args: "SHELL", Summary: "print the completion script for bash, zsh or fish", Min: 1, Max: 1, NoConfig: true,
+		Help: "The packages and make install put these scripts where the shells find them. Otherwise, load the script in the start-up file of your shell.",
+		Run: func(_ context.Context, c *Call) error {
+			script, ok := map[string]string{"bash": bashScript, "zsh": zshScript, "fish": fishScript}[c.Arg(0)]
+			if !ok {
+				return fault.Usagef("SHELL must be bash, zsh or fish, not %q", c.Arg(0))
+			}
+			_, err := io.WriteString(c.Stdout.Raw(), strings.ReplaceAll(script, "PROGRAM", c.app))
+			return err
+		}}
+}
+
+// CompleteCommand returns the hidden command that the completion scripts call. app() returns the
+// program. The command has two forms:
+//
+//	__complete words WORD…     the words after the program's name up to the cursor, without quotes
+//	__complete bash LINE TAIL  the line up to the cursor, and the end of it that bash replaces
+//
+// The first line of the output is "files" if the shell should complete local files, and otherwise
+// "words". Each further line is a candidate. In the first form, a tab and a description follow the
+// candidate, and the shell quotes it. In the second form, the line is the quoted replacement of TAIL.
+func CompleteCommand(app func() *App, with Completer) *Command {
+	return &Command{Name: "__complete", Summary: "complete a command line", Hidden: true, Raw: func(ctx context.Context, std IO, args []string) int {
+		var words []string
+		format := func(c Candidate) string { return c.Word + "\t" + Fit(c.Description, Width) + "\n" }
+		switch {
+		case len(args) > 1 && args[0] == "words":
+			words = args[1:]
+		case len(args) == 3 && args[0] == "bash" && strings.HasSuffix(args[1], args[2]):
+			words, _ = splitLine(args[1])
+			words = words[1:]
+			kept, quote := splitLine(strings.TrimSuffix(args[1], args[2]))
+			format = func(c Candidate) string { return bashLine(c.Word, kept[len(kept)-1], quote) }
+		}
+		if len(words) == 0 {
+			return fault.Usage
+		}
+		c := app().complete(ctx, with, std, words)
+		lines := []string{"words\n"}
+		if c.files {
+			lines[0] = "files\n"
+		}
+		for _, f := range c.found {
+			lines = append(lines, format(f))
+		}
+		if _, err := io.WriteString(std.Stdout, strings.Join(lines, "")); err != nil {
+			return fault.Failure
+		}
+		return fault.OK
+	}}
+}
+
+// splitLine splits a command line into words and removes the quotes, as a POSIX shell does. It expands
+// nothing. The last word is empty if the line ends with a space. quote is the quotation mark that is
+// still open at the end, or 0.
+func splitLine(line string) (words []string, quote byte) {
+	var word []byte
+	begun := false
+	for i := 0; i < len(line); i++ {
+		switch b := line[i]; {
+		case quote != '\'' && strings.HasPrefix(line[i:], "\\\n"):
+			i++
+			continue
+		case quote == 0 && (b == ' ' || b == '\t' || b == '\n'):
+			if begun {
+				words, word, begun = append(words, string(word)), nil, false
+			}
+			continue
+		case b == '\\' && (quote == 0 || quote == '"' && i+1 < len(line) && strings.IndexByte("$`\"\\", line[i+1]) >= 0):
+			if i++; i < len(line) {
+				word = append(word, line[i])
+			}
+		case quote == 0 && (b == '\'' || b == '"'):
+			quote = b
+		case quote != 0 && b == quote:
+			quote = 0
+		default:
+			word = append(word, b)
+		}
+		begun = true
+	}
+	return append(words, string(word)), quote
+}
+
+// bashLine returns the line of a candidate for bash, which inserts the text unchanged. kept is the
+// start of the word that stays on the command line, and quote is the quotation mark that is open after
+// it. Inside quotes, readline adds and removes quotation marks by itself. A candidate that needs further
+// quoting there is therefore left out, and the result is "".
+func bashLine(candidate, kept string, quote byte) string {
+	rest, ok := strings.CutPrefix(candidate, kept)
+	switch {
+	case !ok, quote == '\'' && strings.Contains(rest, "'"), quote == '"' && strings.ContainsAny(rest, `"$!`):
+		return ""
+	case quote != 0:
+		return rest + "\n"
+	}
+	var b strings.Builder
+	for _, r := range rest {
+		if r < utf8.RuneSelf && !plain(r) {
+			b.WriteByte('\\')
+		}
+		b.WriteRune(r)
+	}
+	return b.String() + "\n"
+}

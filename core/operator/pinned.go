@@ -1,0 +1,87 @@
+package operator
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/planeclient"
+)
+
+// A URL and a pin identify a plane, so a computer with a token needs no login.
+//
+// The invariants: fleet stores a root certificate only after the plane has presented a chain that
+// matches the pin, and sends no token before that. A pin is never ignored. Only fleet login replaces
+// the root of a person's login, so a stray variable cannot send the login session to another server.
+
+// RootsOfPin returns the root certificate that the plane presents for a pin, in PEM. The pin "system"
+// stands for the root certificates of the operating system.
+func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
+	if pin == planeclient.SystemRoots {
+		return pin, nil
+	}
+	return planeclient.VerifyPin(ctx, url, pin)
+}
+
+// openPinned is like OpenPlane, but fetches and stores the root certificate of a plane that this
+// computer does not know. The plane does not become the default.
+func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
+	p, err := d.OpenPlane(url)
+	switch {
+	case err == nil:
+		if ok, err := hasPin(p.RootsPEM(), pin); ok || err != nil {
+			return p, err
+		}
+		if url = p.URL(); p.Person() != "" {
+			return nil, differsFromLogin(url)
+		}
+	case !errors.Is(err, ErrNoPlane):
+		return nil, err
+	case url == "":
+		return nil, fault.Usagef("the pin of a plane is set, but not its URL").WithHint("set FLEET_PLANE, or add --plane URL")
+	}
+	if url, err = NormalURL(url); err != nil {
+		return nil, err
+	}
+	roots, err := RootsOfPin(ctx, url, pin)
+	if err != nil {
+		return nil, err
+	}
+	p = &Plane{}
+	if p.dir, err = d.planeDir(url); err != nil {
+		return nil, err
+	}
+	return p, durable.UpdateJSON(ctx, p.file("plane.json"), &p.rec, func() error {
+		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a person has logged in meanwhile
+			return differsFromLogin(url)
+		}
+		p.rec.URL, p.rec.RootsPEM = url, roots
+		return nil
+	})
+}
+
+func differsFromLogin(url string) error {
+	return fault.New(fault.Refused, "plane_pin_mismatch", "the pin does not match the root certificate of your login at %s", url).
+		WithHint("fleet config shows where the pin is set; if the pin is correct, run fleet login with it")
+}
+
+// hasPin reports whether one of the root certificates matches a pin.
+func hasPin(roots, pin string) (bool, error) {
+	if pin == planeclient.SystemRoots {
+		return roots == pin, nil
+	}
+	want, err := planeclient.ParsePin(pin)
+	if err != nil {
+		return false, err
+	}
+	for block, rest := pem.Decode([]byte(roots)); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && sha256.Sum256(c.RawSubjectPublicKeyInfo) == want {
+			return true, nil
+		}
+	}
+	return false, nil
+}
