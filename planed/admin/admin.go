@@ -1,7 +1,6 @@
-// Package admin connects the administrator on the host of the plane with the
-// running plane. It uses HTTP over a UNIX socket in the data directory. The socket
-// has mode 0600, and the plane refuses peers with another user ID. The socket needs
-// no other authentication.
+// Package admin lets an administrator on the plane's host talk to the running plane. It uses HTTP over
+// a UNIX socket in the data directory. The socket has mode 0600, and the plane refuses peers with
+// another user ID. The socket needs no other authentication.
 //
 // The socket must not be reachable in any other way, for example over the network.
 // The package must not know people or login sessions.
@@ -49,7 +48,7 @@ type Status struct {
 	StoreError   string         `json:"store_error,omitempty"` // error of the last write; empty if it succeeded
 	StoreFlushed *wire.Time     `json:"store_flushed_at"`
 	AuditHead    wire.AuditHead `json:"audit_head"`
-	AuditEntries int64          `json:"audit_entries"` // number of the audit entries in the store
+	AuditEntries int64          `json:"audit_entries"` // number of audit entries in the store
 	AuditBytes   int64          `json:"audit_bytes"`   // size of the audit entries in bytes
 	AuditSink    string         `json:"audit_sink_error,omitempty"`
 	Gate         *Gate          `json:"gate,omitempty"`
@@ -62,7 +61,7 @@ type Gate struct {
 	Rotation string `json:"rotation,omitempty"` // the step of the running rotation
 	Problem  string `json:"problem,omitempty"`
 	// Refused counts the requests that the gate has refused since RefusedSince.
-	// After a pause without refusals, it is 0 again.
+	// It is reset to 0 after a period without refusals.
 	Refused      int64      `json:"refused"`
 	RefusedSince *wire.Time `json:"refused_since"`
 }
@@ -134,9 +133,8 @@ type Maintenance interface {
 	Backup(ctx context.Context, w io.Writer) error
 	// ExportAudit writes the audit log, one entry as JSON per line.
 	ExportAudit(ctx context.Context, w io.Writer) error
-	// PruneAudit removes the entries of the audit log up to and including the given
-	// head. The caller must have a verified copy of them. first is the number of the
-	// first entry in the copy.
+	// PruneAudit removes the audit entries up to and including "through". The caller must have a verified
+	// copy of them. "first" is the number of the first entry in that copy.
 	PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (Pruned, error)
 	// RecoverOwner creates an invitation for an owner. If alone is true, it also locks all other
 	// owners and removes the keys, sessions and tokens of the invited owner. Only the holder of the
@@ -145,8 +143,8 @@ type Maintenance interface {
 }
 
 // Listen creates the socket in dir and replaces an existing one. The caller must
-// hold the lock of the store. No other plane then uses dir, so an existing socket
-// belonged to a plane that was killed.
+// hold the lock of the store. The lock guarantees that no other plane uses dir, so any existing socket
+// was left behind by a plane that was killed.
 func Listen(dir, name string) (net.Listener, error) {
 	path, done, err := short(dir, name)
 	if err != nil {
@@ -161,7 +159,7 @@ func Listen(dir, name string) (net.Listener, error) {
 	return &checked{l}, nil
 }
 
-// checked refuses connections from other users.
+// checked is a listener that refuses connections from other users.
 type checked struct{ net.Listener }
 
 func (c *checked) Accept() (net.Conn, error) {
@@ -234,7 +232,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 	json.NewEncoder(w).Encode(v)
 }
 
-// ErrNotRunning is the error of Dial if no plane answers on the socket.
+// ErrNotRunning is returned by Dial if no plane answers on the socket.
 var ErrNotRunning = errors.New("no plane is running")
 
 // Client talks to a running plane.
@@ -271,7 +269,7 @@ func Dial(dir, name string) (*Client, error) {
 	return &Client{&http.Client{Transport: &http.Transport{
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		DisableCompression:    true,
-		ResponseHeaderTimeout: 10 * time.Minute, // checking a large store takes long, because all of it is read
+		ResponseHeaderTimeout: 10 * time.Minute, // a check reads the whole store, which can take a long time
 	}}}, nil
 }
 

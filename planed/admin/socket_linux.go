@@ -9,8 +9,8 @@ import (
 // maxPath is the maximum length of a socket's path in bytes.
 const maxPath = 107
 
-// short returns a path of the socket that has at most maxPath bytes, even if the
-// path of dir is longer. The returned path is valid until done is called.
+// short returns a path to the socket that fits in maxPath bytes, even if dir itself is longer. The
+// returned path is valid until done is called.
 func short(dir, name string) (path string, done func(), err error) {
 	if p := filepath.Join(dir, name); len(p) <= maxPath {
 		return p, func() {}, nil

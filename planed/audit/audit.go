@@ -45,15 +45,15 @@ func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 // Head is the head of a chain that ends with e.
 func Head(e wire.AuditEntry) wire.AuditHead { return wire.AuditHead{Seq: e.Seq, Hash: e.Hash} }
 
-// Next returns the head of the chain after the entry e was added, or an error if e does not follow
-// the present head.
+// Next returns the head of the chain after appending e, or an error if e does not follow the given
+// head.
 func Next(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) {
 	sum, ok := e.Sum()
 	switch {
 	case e.Seq != head.Seq+1:
 		return head, fmt.Errorf("audit entries are missing or in the wrong order: entry %d follows entry %d", e.Seq, head.Seq)
 	case e.Prev != head.Hash:
-		return head, fmt.Errorf("audit entry %d does not continue the chain: its field prev is %s, but the hash of entry %d is %s", e.Seq, e.Prev, head.Seq, head.Hash)
+		return head, fmt.Errorf("audit entry %d does not continue the chain: its \"prev\" field is %s, but the hash of entry %d is %s", e.Seq, e.Prev, head.Seq, head.Hash)
 	case !ok || e.Hash != sum:
 		return head, fmt.Errorf("audit entry %d was altered: its content does not match its hash", e.Seq)
 	}

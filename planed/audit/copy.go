@@ -15,9 +15,8 @@ import (
 // maxLine limits a line in a copy of the audit log, in bytes.
 const maxLine = 1 << 20
 
-// Read reads a copy of the audit log: one entry as JSON per line, as the sink,
-// planed audit export and fleet audit --jsonl write it. It calls f for every entry.
-// Errors contain the number of the line.
+// Read reads a copy of the audit log: one JSON entry per line, as written by the sink, "planed audit
+// export" and "fleet audit --jsonl". It calls f for every entry. Errors contain the line number.
 func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 	lines := bufio.NewScanner(textfile.NewReader(r))
 	lines.Buffer(nil, maxLine)
@@ -46,8 +45,8 @@ type Copied struct {
 // errEnough makes Read stop before the end of a copy.
 var errEnough = errors.New("enough")
 
-// ReadCopy verifies the chain of a copy. It stops at the first entry that the function want()
-// rejects.
+// ReadCopy verifies the hash chain in a copy of the audit log. It stops at the first entry for which
+// "want" returns false.
 func ReadCopy(r io.Reader, want func(wire.AuditEntry) bool) (c Copied, err error) {
 	head := Genesis
 	err = Read(r, func(e wire.AuditEntry) error {

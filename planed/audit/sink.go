@@ -25,9 +25,9 @@ type Source interface {
 }
 
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
-// It follows the store, so a slow or full sink does not delay changes and catches
-// up later. After a restart, a file continues after its last entry. Syslog cannot
-// be read, so it only gets new entries.
+// It reads the entries from the store in the background, so a slow or full sink never delays a change;
+// it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog
+// cannot be read back, so it receives only new entries.
 type Sink struct {
 	last  wire.AuditHead // the last entry in the file
 	from  uint64
@@ -76,15 +76,14 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 // there was none.
 func (s *Sink) Last() wire.AuditHead { return s.last }
 
-// Copied is the number of the last entry that the sink has.
+// Copied is the number of the last entry that the sink has copied.
 func (s *Sink) Copied() uint64 { return s.copied.Load() }
 
 // Close closes a sink whose Run was not called.
 func (s *Sink) Close() error { return s.close() }
 
-// lastEntry finds the last complete entry of the file and removes an incomplete
-// line after it, which a crash or a full disk can leave. end is the new size of the
-// file.
+// lastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
+// full disk left after it. end is the new size of the file.
 func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
 	r := bufio.NewReaderSize(f, 64<<10)
 	for {

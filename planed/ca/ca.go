@@ -1,17 +1,15 @@
 // Package ca is the certificate authority of the plane. Its root is kept offline
-// and vouches for the intermediate. The intermediate issues the certificate of the
-// server at every start. Long before that certificate expires, it issues a new one
-// in memory.
+// and signs the intermediate. The intermediate issues a server certificate at every start, and the
+// plane renews that certificate in memory long before it expires.
 //
 // Keys are ECDSA P-256, which every TLS 1.3 client supports. Certificates are
 // backdated by days, because a machine whose clock is a day off must still reach
 // the plane to learn that its clock is wrong.
 //
 // The intermediate also issues the certificates of machines that use mutual TLS
-// (R27). They are valid for hours, allow only clientAuth, and contain the machine
-// ID in one SPIFFE URI. The plane accepts the ID only after it has verified the
-// chain up to its own root. The caller must still check that the key belongs to the
-// machine.
+// (R27). These certificates are valid for hours, allow only clientAuth, and contain the machine ID in
+// one SPIFFE URI. The plane accepts the ID only after it has verified the chain up to its own root. The
+// caller must still check that the key belongs to the machine.
 //
 // # Renewing an authority
 //
@@ -19,11 +17,11 @@
 // trusts the new intermediate. Each machine certificate comes with the intermediate
 // that issued it, so the old certificates work until they expire, hours later.
 //
-// While a root is replaced, both roots are trusted, and the trust bundle contains
-// both. Server.Root is the root that issued Server.Intermediate, and Server.Roots
-// holds the other one. The intermediate keeps its key and gets a second certificate
-// for it from the other root, in Server.Cross. A client that trusts either root can
-// therefore verify every certificate that the intermediate issues.
+// While a root is being replaced, both roots are trusted, and the trust bundle contains both.
+// Server.Root is the root that issued Server.Intermediate, and Server.Roots holds the other one. The
+// intermediate keeps its key and is cross-signed by the other root; that second certificate is in
+// Server.Cross. A client that trusts either root can therefore verify every certificate that the
+// intermediate issues.
 //
 // The package must not know HTTP, stores or what machines do.
 package ca
@@ -141,8 +139,8 @@ func NewIntermediate(root *x509.Certificate, rootKey, key crypto.Signer, now tim
 	}, root, key.Public(), rootKey)
 }
 
-// Cross creates another certificate for the key of an intermediate. It has the same
-// subject, but another root issues it.
+// Cross cross-signs an intermediate: the new certificate has the same key and subject, but is issued by
+// the given root.
 func Cross(inter, root *x509.Certificate, rootKey crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber:          serial(),
@@ -174,14 +172,13 @@ type Server struct {
 	Intermediate *x509.Certificate
 	Key          crypto.Signer // key of the intermediate
 	URL          string
-	More         []string // further URLs that the certificate of the server must cover
+	More         []string // additional URLs that the server certificate must cover
 	Now          func() time.Time
 	// Roots are trusted for machine certificates in addition to Root. Retired roots
 	// are not trusted, even if they are also in Root or Roots.
 	Roots, Retired []*x509.Certificate
-	// Cross holds further certificates for the key of the intermediate, from other
-	// roots. Clients that trust one of these roots can verify everything that the
-	// key issues.
+	// Cross holds the certificates with which other roots have cross-signed the intermediate. A client
+	// that trusts one of those roots can verify everything that the intermediate issues.
 	Cross []*x509.Certificate
 	// TrustDomain is the trust domain in the SPIFFE IDs of machines. It stays the
 	// same when the URL changes.
@@ -202,13 +199,13 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	}
 	leaf, err := s.issue(now)
 	if err != nil {
-		return nil, fmt.Errorf("cannot issue the certificate of the server: %w", err)
+		return nil, fmt.Errorf("cannot issue the server certificate: %w", err)
 	}
 	s.leaf = leaf
 	return leaf, nil
 }
 
-// template returns a certificate that expires with the intermediate at the latest.
+// template returns a certificate template that expires no later than the intermediate.
 func (s *Server) template(name string, from, until time.Time, use x509.ExtKeyUsage) *x509.Certificate {
 	if from.Before(s.Intermediate.NotBefore) {
 		from = s.Intermediate.NotBefore

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// machineBackdate is how far a machine certificate is backdated. Otherwise, a
-// verifier whose clock is slow would refuse a new certificate.
+// machineBackdate is how far a machine certificate is backdated. Without backdating, a verifier whose
+// clock is slow would refuse a new certificate.
 const machineBackdate = time.Hour
 
 // maxCSR is the maximum size of a certificate request in bytes. A request for a
@@ -97,7 +97,7 @@ func (s *Server) Machine(r Request, machine string, now, until time.Time) (chain
 	tmpl := s.template(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
 	tmpl.URIs = []*url.URL{MachineURI(s.TrustDomain, machine)}
 	if leaf, err = issue(tmpl, s.Intermediate, r.Public, s.Key); err != nil {
-		return "", nil, fmt.Errorf("cannot issue the certificate of a machine: %w", err)
+		return "", nil, fmt.Errorf("cannot issue a machine certificate: %w", err)
 	}
 	chain = string(EncodeCert(leaf)) + string(EncodeCert(s.Intermediate))
 	for _, c := range s.Cross {
@@ -106,13 +106,12 @@ func (s *Server) Machine(r Request, machine string, now, until time.Time) (chain
 	return chain, leaf, nil
 }
 
-// errNoMachine is the error for a certificate of our root that does not belong to a
-// machine.
+// errNoMachine is the error for a certificate that chains to the plane's root but is not a machine
+// certificate.
 var errNoMachine = errors.New("the certificate does not belong to a machine")
 
 // Identify reads the machine ID from a certificate whose chain was verified for
-// client authentication. It refuses every certificate that Machine would not have
-// issued.
+// client authentication. It refuses every certificate that Server.Machine would not have issued.
 func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, err error) {
 	// With a server certificate, a machine could impersonate the plane.
 	if !slices.Equal(c.ExtKeyUsage, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) || len(c.UnknownExtKeyUsage) > 0 || c.IsCA {
@@ -133,7 +132,7 @@ func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, e
 	return id, nil
 }
 
-// Trusted returns the roots whose certificates are accepted, the one in use first.
+// Trusted returns the trusted roots, starting with the one in use.
 func (s *Server) Trusted() []*x509.Certificate {
 	var out []*x509.Certificate
 	for _, r := range append([]*x509.Certificate{s.Root}, s.Roots...) {
@@ -144,16 +143,15 @@ func (s *Server) Trusted() []*x509.Certificate {
 	return out
 }
 
-// Pool returns Trusted for crypto/tls.
+// Pool returns the trusted roots as a pool for crypto/tls.
 func (s *Server) Pool() *x509.CertPool {
 	p := x509.NewCertPool()
 	for _, r := range s.Trusted() {
 		p.AddCert(r)
 	}
 	if len(s.Cross) > 0 {
-		// Trust the intermediate itself too. A machine also sends the certificate that the
-		// intermediate had when it issued the machine's certificate. The root that signed that
-		// certificate may have been replaced since.
+		// Trust the intermediate itself too. A machine presents the chain that it received with its
+		// certificate, and the root of that chain may have been replaced since.
 		p.AddCert(s.Intermediate)
 	}
 	return p
@@ -196,7 +194,7 @@ func (s *Server) Bundle() ([]byte, error) {
 	}
 	// The sequence number must grow when a root is added and when a root is
 	// removed. Its upper bits are the latest NotBefore, which grows with a new
-	// root. Its last three bits grow when there are fewer keys.
+	// root. Its lowest three bits grow when there are fewer keys.
 	doc.Sequence = doc.Sequence*8 + max(0, 7-int64(len(doc.Keys)))
 	return json.Marshal(doc)
 }

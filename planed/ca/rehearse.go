@@ -12,7 +12,7 @@ import (
 )
 
 // Try issues a server certificate and a machine certificate in memory. It verifies
-// both like a client that trusts only the given roots.
+// both, trusting only the given roots.
 func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	pool := x509.NewCertPool()
 	for _, r := range roots {
@@ -67,10 +67,9 @@ func verify(c *tls.Certificate, roots *x509.CertPool, host string, use x509.ExtK
 	return err
 }
 
-// RehearseRoot creates a root and an intermediate in memory and tests a
-// replacement. While both roots are trusted, certificates of both must be accepted.
-// While only the present root is trusted, certificates of the new root must be
-// refused.
+// RehearseRoot creates a root and an intermediate in memory and simulates switching to them. While both
+// roots are trusted, certificates issued under either must be accepted. While only the current root is
+// trusted, certificates issued under the new root must be refused.
 func (s *Server) RehearseRoot(now time.Time) error {
 	rootKey, err := NewKey()
 	if err != nil {
@@ -95,7 +94,7 @@ func (s *Server) RehearseRoot(now time.Time) error {
 		}
 	}
 	if next.Try(now, s.Trusted()...) == nil {
-		return errors.New("a machine that trusts only the present root would accept certificates of the new root")
+		return errors.New("a machine that trusts only the current root would accept certificates issued under the new root")
 	}
 	return nil
 }

@@ -15,16 +15,15 @@ import (
 	"fleet.example/fleet/planed/ca"
 )
 
-// Names of the files that exist while a root is replaced. NewRoot stores the next
-// root beside the one in use, and with it the certificate that the next root issued
-// for the key of the intermediate. The next root becomes the root of the plane when
-// plane.json pins it, which is one rename. After that, its files only have to get
-// their final names. If a crash interrupts these renames, the next UseNextRoot
-// repeats them. Until then, Authority finds the right files by the pin.
+// These files are used to replace the root. NewRoot stores the next root beside the current one,
+// together with the intermediate as cross-signed by the next root. The switch is a single rename, which
+// makes plane.json pin the next root. The two files are then moved to their final names. If a crash
+// interrupts these renames, the next UseNextRoot repeats them. Until then, Authority finds the right
+// files by the pin.
 const (
 	nextRoot           = "root.next.pem"
 	nextIntermediate   = "intermediate.next.pem"
-	formerIntermediate = "intermediate.former.pem" // the certificate that the former root issued for the key of the intermediate
+	formerIntermediate = "intermediate.former.pem" // the intermediate's certificate as issued by the former root
 )
 
 func readCert(dir, name string) (*x509.Certificate, error) {
@@ -51,8 +50,8 @@ func certIfAny(dir, name string) (*x509.Certificate, error) {
 // NextRoot returns the root that is ready to replace the one in use, or nil.
 func NextRoot(dir string) (*x509.Certificate, error) { return certIfAny(dir, nextRoot) }
 
-// coming returns the next root, and the certificates of the intermediate that the next root or a
-// former root issued.
+// coming returns the next root, and the intermediate's cross-certificates from the next and former
+// roots.
 func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err error) {
 	if next, err = NextRoot(dir); err != nil {
 		return nil, nil, err
@@ -107,15 +106,14 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot write the root key: %w", err)
 	}
-	// Write the root last. If the file of the root exists, the certificate that this root issued
-	// for the intermediate therefore exists as well.
+	// Write the root last, so that it never exists without its cross-certificate.
 	if err := durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644); err != nil {
 		return nil, err
 	}
 	return root, durable.WriteFile(filepath.Join(dir, nextRoot), ca.EncodeCert(root), 0o644)
 }
 
-// UseNextRoot makes the next root the root of the plane.
+// UseNextRoot switches the plane to the next root.
 func UseNextRoot(dir string) error {
 	next, err := NextRoot(dir)
 	if err != nil || next == nil {
@@ -127,8 +125,7 @@ func UseNextRoot(dir string) error {
 	return tidyRoots(dir, next)
 }
 
-// tidyRoots gives the files of the next root their final names, after plane.json
-// pins that root.
+// tidyRoots moves the next root's files to their final names. plane.json must already pin that root.
 func tidyRoots(dir string, root *x509.Certificate) error {
 	at := func(name string) string { return filepath.Join(dir, name) }
 	inter, err := certIfAny(dir, fileIntermediate)

@@ -1,6 +1,6 @@
 // Package enroll contains the rules for machines that wait for a person's approval, and limits how
-// often a person can guess their codes. The functions are pure: they do no I/O and read no clock. A
-// store keeps the table of waiting machines.
+// often a person can try to guess a machine's code. The functions are pure: they do no I/O and read no
+// clock. A store keeps the table of waiting machines.
 //
 // # What a code allows
 //
@@ -8,9 +8,8 @@
 // request. Somebody who has the code and a login session can see what the machine
 // reports about itself, and can admit it. To collect an approval, the machine needs
 // the poll secret, which has 256 random bits and is never shown. Only people with
-// an account can therefore gain anything by guessing codes: they could admit the
-// waiting machine of somebody else as their own. Without a login session, no code
-// can be tried.
+// an account can therefore gain anything by guessing codes: they could admit somebody else's waiting
+// machine as their own. Without a login session, no code can be tried.
 //
 // At most MaxPending requests wait, and a person can enter at most MaxWrong wrong codes per hour.
 // The count is read and written in the transaction that looks up the code. Parallel requests, a
@@ -26,13 +25,13 @@
 // # A full table
 //
 // A machine needs no credential to ask for approval, so a stranger can fill the table. If it is
-// full, a new request replaces requests of the networks that have sent the most (see Table.Add).
+// full, a new request displaces requests from the networks that have sent the most (see Table.Add).
 //
 //   - If N networks flood the table, each keeps about MaxPending ÷ N requests. To remove the
 //     request of a machine that is alone in its network, an attacker needs thousands of networks.
 //   - An attacker can also share the network of a machine. The machine polls every PollEvery. Its
-//     request is removed only if the network sends thousands of other requests and polls between
-//     two of these polls. The attacker therefore needs about 750 requests per second.
+//     request is removed only if thousands of other requests arrive from that network between two of
+//     its polls. The attacker therefore needs about 750 requests per second.
 //   - A request that a person has looked at stays until it is decided or expires, so it cannot
 //     disappear while the person approves it. A person can only look at a request if they have its
 //     code, so an attacker cannot keep many requests in this way.
@@ -80,10 +79,10 @@ func NewCode() string {
 	return string(b[:])
 }
 
-// Digest returns the digest under which the store keeps a code, and the code in the form that
-// wire.NormalCode returns. If the input cannot be a code, ok is false, and the digest matches no
-// code. The caller looks up this digest too, so that a malformed code is counted and answered like
-// a wrong one.
+// Digest normalizes a code with wire.NormalCode. It returns the digest under which the store keeps the
+// code, and the normalized code. If the input cannot be a code, ok is false, and the digest matches no
+// code. The caller looks up this digest too, so that a malformed code is counted and answered like a
+// wrong one.
 func Digest(typed string) (d secret.Digest, normal string, ok bool) {
 	normal, ok = wire.NormalCode(typed)
 	if !ok {
@@ -106,14 +105,14 @@ type Request struct {
 	From Network
 }
 
-// Network is a keyed digest of the prefix of a network. Zero means unknown.
+// Network is a keyed digest of a network prefix. Zero means unknown.
 type Network [16]byte
 
 // Waits reports whether the request is still valid.
 func (r *Request) Waits(now time.Time) bool { return now.Before(r.ExpiresAt) }
 
-// Report makes what a machine reports about itself safe to store and display. It limits the
-// length and removes control characters and network addresses (R14, R18).
+// Report sanitizes a machine's description of itself for storage and display. It limits the length and
+// removes control characters and network addresses (R14, R18).
 func Report(r wire.EnrollReport) wire.EnrollReport {
 	for _, s := range []*string{&r.Host, &r.Account, &r.OS, &r.Arch, &r.Version, &r.Scope, &r.ServiceManager} {
 		*s = machine.Word(*s)
@@ -141,7 +140,7 @@ func (g Guesses) Blocked(now time.Time) time.Duration {
 	return g[len(g)-MaxWrong].Add(Window).Sub(now)
 }
 
-// Wrong returns a copy of g that counts one more wrong code.
+// Wrong returns a copy of g with one more wrong guess added.
 func (g Guesses) Wrong(now time.Time) Guesses {
 	return append(g.recent(now), now)
 }

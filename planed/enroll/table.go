@@ -22,7 +22,7 @@ type Waiting struct {
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each
 // installation. A Table has no lock, so it must not be used by several goroutines at once.
 type Table struct {
-	polls, codes, installations map[secret.Digest]*Waiting // all requests, by three digests: of the poll secret, the code and the installation ID
+	polls, codes, installations map[secret.Digest]*Waiting // all requests, keyed by the digest of the poll secret, code or installation ID
 }
 
 // Add adds a request. The request replaces previous ones with the same installation or poll secret.
@@ -77,12 +77,12 @@ func (t *Table) Expire(now time.Time) {
 // relieve makes room for new requests. It first removes the expired ones. If that is not enough, it
 // removes requests one by one until a sixteenth of the table is free. Each time, it takes the
 // network that has the most requests at that moment, and removes the request whose machine has been
-// silent for the longest time. relieve is slow, because it looks at all requests. It therefore makes
-// so much room that it rarely runs.
+// silent for the longest time. relieve has to scan all requests, so it frees many slots at once in
+// order to run rarely.
 func (t *Table) relieve(now time.Time) {
 	t.Expire(now)
 	all := slices.SortedFunc(t.All(), func(a, b *Waiting) int { return b.Heard.Compare(a.Heard) })
-	rank := map[*Waiting]int{} // position of a request within its network: 1 if its machine polled last
+	rank := map[*Waiting]int{} // position of a request within its network: 1 for the most recently polled
 	counts := map[Network]int{}
 	for _, w := range all {
 		counts[w.From]++

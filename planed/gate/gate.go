@@ -10,8 +10,8 @@
 // error, both at the start and at a reload, and an unset value matches nothing
 // (R24, R26).
 //
-// Judging takes no lock and always compares both digests. Its duration therefore
-// reveals neither whether a value was nearly correct nor which of the two matched.
+// Gate.Judge takes no lock and always compares both digests. Its duration therefore reveals neither
+// whether a value was nearly correct nor which of the two matched.
 //
 // The package must not know HTTP or stores.
 package gate
@@ -60,8 +60,8 @@ func (t *token) line() []byte {
 // SchemaFile names the File document.
 const SchemaFile = "fleet.gate-file/v1"
 
-// File is the document fleet.gate-file/v1. It says where a token was written,
-// without its value.
+// File is the document fleet.gate-file/v1. It says where a token was written, but omits the token's
+// value.
 type File struct {
 	Schema  string `json:"schema"`
 	File    string `json:"file"`
@@ -99,7 +99,7 @@ var errEmpty = errors.New("run planed gate new FILE to create a token")
 type Files struct {
 	primary, secondary *token
 	// twice is true if both files have the same value, as after a crash in Erase. The
-	// secondary file then counts as empty, but must still be removed.
+	// secondary file is then treated as empty, but must still be removed.
 	twice bool
 }
 
@@ -116,7 +116,7 @@ type accepted struct {
 	versions [2]int64
 	retiring int64
 	target   int64
-	value    *token // the token whose version is in the field target; nil if no file contains it
+	value    *token // the token with the target version; nil if no file contains it
 }
 
 // Gate checks the gate tokens that callers present to one running plane.
@@ -143,7 +143,7 @@ func New(primary, secondary string) *Gate {
 }
 
 // Read reads the files. A secondary file that is missing, empty or equal to the
-// primary one counts as none.
+// primary one is ignored.
 func (g *Gate) Read() (Files, error) {
 	var f Files
 	var err error
@@ -255,8 +255,7 @@ func (g *Gate) Make(version int64) (rotation.Holding, error) {
 	if t := g.token(version); t != nil {
 		return t.holding(), nil
 	}
-	// If a crash interrupted an earlier call, the secondary file possibly contains this version
-	// already.
+	// If a crash interrupted an earlier call, the secondary file may already contain this version.
 	f, err := g.Read()
 	if err != nil {
 		return rotation.Holding{}, err
@@ -277,7 +276,7 @@ func (g *Gate) Make(version int64) (rotation.Holding, error) {
 	return f.secondary.holding(), nil
 }
 
-// Load reads the files for an engine.
+// Load implements rotation.Material. It reads the token files.
 func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
 	f, err := m.Read()
 	if err != nil {
@@ -287,11 +286,11 @@ func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding,
 	return primary, secondary, func() { m.Hold(f) }, nil
 }
 
-// Material is the gate token as a material that package rotation can rotate.
+// Material adapts a Gate to the rotation.Material interface.
 type Material struct {
 	*Gate
-	// Present sends a test request with a value to the plane and returns whether
-	// the gate refused it.
+	// Present sends a test request with the given token to the plane and reports whether the gate refused
+	// it.
 	Present func(ctx context.Context, value string) (refused bool, err error)
 }
 
@@ -329,8 +328,8 @@ func (m Material) Prove(ctx context.Context, retired int64) error {
 
 // Erase removes all versions except the given one from the files. If the
 // secondary file has that version, Erase first copies it to the primary file and then deletes the
-// secondary file. A crash between the two steps is harmless, because a secondary file with the
-// value of the primary file counts as empty.
+// secondary file. A crash between the two steps is harmless, because a secondary file that equals the
+// primary one is ignored.
 func (g *Gate) Erase(keep int64) error {
 	t := g.token(keep)
 	if t == nil {

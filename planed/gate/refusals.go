@@ -12,7 +12,7 @@ type Refusals struct {
 	first, last atomic.Int64 // times in nanoseconds since 1970
 }
 
-// Add counts a refusal. After a pause of the given length, the count starts again.
+// Add counts a refusal. If the previous refusal is older than "quiet", the count restarts.
 func (r *Refusals) Add(now time.Time, quiet time.Duration) {
 	n := now.UnixNano()
 	if last := r.last.Swap(n); n-last > int64(quiet) {
@@ -22,8 +22,8 @@ func (r *Refusals) Add(now time.Time, quiet time.Duration) {
 	r.count.Add(1)
 }
 
-// Now returns the count and the time of its first refusal. If the last refusal is
-// longer ago than the given pause, the count is 0.
+// Now returns the number of refusals and the time of the first one. If the last refusal is older than
+// "quiet", the number is 0.
 func (r *Refusals) Now(now time.Time, quiet time.Duration) (n int64, since time.Time) {
 	if now.UnixNano()-r.last.Load() > int64(quiet) {
 		return 0, time.Time{}

@@ -1,8 +1,7 @@
-// Package identity is the state machine of one machine's credential (R20). A row
-// has a current generation, sometimes a next one, and remembers the ones before.
-// The package is pure: it has no clock, no store and no network. In one
-// transaction, a store reads a Row, calls one method and writes the Row back. The
-// store does not need to know why a transition is allowed.
+// Package identity is the state machine of one machine's credential (R20). A row holds the current
+// generation, sometimes the next one, and the most recently superseded ones. The package is pure: it
+// has no clock, no store and no network. In one transaction, a store reads a Row, calls one method and
+// writes the Row back. The store does not need to know why a transition is allowed.
 //
 // # Why no machine is locked out
 //
@@ -21,21 +20,21 @@
 //     n+1. It has already fsynced secret n+1 next to secret n. The row accepts n
 //     before the request and both afterwards. So it does not matter whether the
 //     request or the answer arrives. Repeating the request changes nothing.
-//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n as behind. The
-//     machine has n+1 on its disk, because it has just presented it, and keeps it at least until
-//     n+2 has been accepted. So it does not matter whether the answer arrives.
+//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n with the standing
+//     Behind. The machine has n+1 on its disk, because it has just presented it, and keeps it at least
+//     until n+2 has been accepted. So it does not matter whether the answer arrives.
 //   - use(n) while n+1 is staged changes nothing. The row accepts n until n+1 has been used. The
 //     machine can therefore lose the file with secret n+1 without harm, as long as it has not
 //     presented that secret.
 //   - rotate(n, d') after rotate(n, d), before n+1 was used, replaces d by d' in
-//     Next. Only a machine that has lost the secret of d sends d', and it still has
-//     secret n. If a delayed copy of the first request arrives after that, Next is d
-//     again, and the row refuses the newest secret on the disk, the one of d'. The
-//     machine then presents n, which is accepted, and sends d' again. Current does
-//     not change meanwhile, because only a use of Next changes it.
+//     Next. A machine sends d' only if it has lost the secret that matches d, and it then still has
+//     secret n. If a delayed copy of the first request arrives after that, Next is d again, and the row
+//     refuses the newest secret on the disk, which matches d'. The machine then presents n, which is
+//     accepted, and sends d' again. Current does not change meanwhile, because only a use of Next
+//     changes it.
 //   - Only the holder of the current generation can start a rotation. So a thief
 //     with a superseded secret cannot change the row. If two machines share one
-//     disk image, one of them keeps the identity and the other becomes behind.
+//     disk image, one of them keeps the identity and the other is refused as Behind.
 //
 // # Mutual TLS
 //
@@ -62,14 +61,13 @@
 //     bearer secret in the same write. If the machine requests a certificate for
 //     another key before that, this key replaces the first one. Only a machine that
 //     has lost the first key does this, and its bearer secret still works.
-//   - Replacing a key: another key is certified only over a connection that the
-//     present key opened, and only with the bearer secret as well. The row then
-//     accepts both keys until the new one is used, as with generations of secrets.
-//   - Moving back to bearer: the machine stages generation n+1 over its
-//     certificate. If a person has requested the move, the first use of n+1 enables
-//     the bearer secret and supersedes the key, again in one write. Generation n
-//     cannot do this, because it may have been stolen long ago. Until then, the
-//     certificate is accepted.
+//   - Replacing a key: another key is certified only over a connection authenticated with the current
+//     key, and only with the bearer secret as well. The row then accepts both keys until the new one is
+//     used, as with generations of secrets.
+//   - Moving back to bearer: the machine stages generation n+1 in a request authenticated by its
+//     certificate. If a person has requested the move, the first use of n+1 enables the bearer secret
+//     and supersedes the key, again in one write. Generation n cannot do this, because it may have been
+//     stolen long ago. Until n+1 is used, the certificate is accepted.
 //   - A superseded key is never certified again, no matter who asks. A machine
 //     whose disk was reverted or copied is told that it is behind.
 //
@@ -78,7 +76,7 @@
 // A deleted row accepts nothing. It tells the holders of its last secrets that the
 // machine was deleted (R23). Everybody else learns nothing, not even from the time
 // that an answer takes: Judge always compares the same number of digests in
-// constant time, and stores use Nobody in place of a row that does not exist (R24).
+// constant time, and a store substitutes the row Nobody for a missing one (R24).
 package identity
 
 import (
@@ -102,8 +100,7 @@ type Row struct {
 	Keys       Keys
 }
 
-// Nobody is the row that stores use for an unknown machine ID. It accepts no
-// secret.
+// Nobody is the placeholder row for an unknown machine ID. It accepts no secret.
 var Nobody Row
 
 // Standing is the result of judging a presented secret or key: whether the row accepts it, and
@@ -134,9 +131,8 @@ func (r *Row) judge(presented secret.Digest) Standing {
 	return r.standing(secret.Match(presented, r.Current, r.Next, r.Superseded[0], r.Superseded[1]))
 }
 
-// standing returns the standing of the i-th secret or key of a row. Index 0 is the
-// current one and 1 the next. Higher ones are superseded, and a negative index
-// means no match.
+// standing converts the index of the matching secret or key to a Standing: 0 is the current one, 1 is
+// the next, and higher indexes are superseded ones. A negative index means no match.
 func (r *Row) standing(i int) Standing {
 	switch {
 	case i < 0:
@@ -152,8 +148,9 @@ func (r *Row) standing(i int) Standing {
 	}
 }
 
-// Use records that a secret was presented and returns its standing before that. The first use of
-// the next generation makes it the current one. changed reports whether the row must be written.
+// Use records that a secret was presented and returns the standing that it had before this use. The
+// first use of the next generation makes it the current one. changed reports whether the row must be
+// written.
 func (r *Row) Use(presented secret.Digest) (s Standing, changed bool) {
 	s = r.Judge(presented)
 	switch s {
@@ -189,8 +186,8 @@ var (
 )
 
 // Rotate stages digest as the next generation. The caller must have passed the
-// presented secret to Use in the same transaction. After that, the secret is the
-// current one. Repeating a request gives the same result.
+// presented secret to Use in the same transaction, which ensures that this secret is the current one.
+// Repeating a request gives the same result.
 func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err error) {
 	if digest.IsZero() {
 		return false, ErrNoDigest
@@ -208,8 +205,8 @@ func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err 
 	return true, nil
 }
 
-// Admission is the outcome of admitting a machine. The outcome for a new machine is the constant
-// Made. All others are results of Row.Admit.
+// Admission is the outcome of admitting a machine. It is Made for a new machine; Row.Admit returns the
+// other values.
 type Admission int
 
 const (
@@ -222,8 +219,8 @@ const (
 // Make returns the row of a new machine.
 func Make(digest secret.Digest) Row { return Row{Generation: 1, Current: digest} }
 
-// Admit admits an installation again that already has a row. It replaces a
-// credential that was never accepted, and keeps one that was (R6).
+// Admit readmits an installation that already has a row. It replaces a credential that was never
+// accepted, and keeps one that was (R6).
 func (r *Row) Admit(digest secret.Digest) Admission {
 	switch i := secret.Match(digest, r.Current, r.Next); {
 	case i >= 0:

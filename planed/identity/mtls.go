@@ -19,7 +19,7 @@ const (
 // digest of its SubjectPublicKeyInfo.
 type Keys struct {
 	Mtls   bool          // the machine uses mutual TLS
-	Toward Kind          // the kind that a person requested, until the machine uses it
+	Toward Kind          // the kind that a person requested; cleared once the machine uses it
 	Key    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
 	Next   secret.Digest // digest of a key that is certified but not used yet; zero if there is none
 	Past   secret.Digest // digest of the previous key, which is never certified again
@@ -32,8 +32,8 @@ func (r *Row) JudgeKey(key secret.Digest) Standing {
 }
 
 // UseKey records that a certificate was presented, as Use does for a secret. The first use of
-// Keys.Next makes it the current key. If the machine still used its bearer secret until now, this
-// also moves the machine to mutual TLS.
+// Keys.Next makes it the current key. For a machine that has been using its bearer secret, this also
+// completes the move to mutual TLS.
 func (r *Row) UseKey(key secret.Digest) (s Standing, changed bool) {
 	s = r.JudgeKey(key)
 	if s != Next {
@@ -56,9 +56,8 @@ func (r *Row) descend() {
 	r.Keys = Keys{Past: r.Keys.Key}
 }
 
-// Wish records the kind that a person requested. If the person first asked for
-// mutual TLS and now wants the machine to stay at bearer, Wish also drops the key
-// that was certified for the move.
+// Wish records the kind of credential that a person requested. If the person first asked for mutual TLS
+// and now wants the machine to stay at bearer, Wish also drops the key that was certified for the move.
 func (r *Row) Wish(to Kind) {
 	r.Keys.Toward = to
 	if to == Bearer && !r.Keys.Mtls {
@@ -66,7 +65,7 @@ func (r *Row) Wish(to Kind) {
 	}
 }
 
-// There reports whether the machine uses the kind that was last requested.
+// There reports whether the machine already uses the kind of credential that was last requested.
 func (r *Row) There() bool {
 	t := r.Keys.Toward
 	return t == NoKind || (t == MutualTLS) == r.Keys.Mtls
@@ -76,11 +75,11 @@ func (r *Row) There() bool {
 // reverted or copied disk therefore cannot restore an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
-// Certify judges a request for a certificate. All parameters are digests. bearer is the digest of
-// the presented secret. held is the digest of the key whose certificate opened the connection, and
-// zero if there was no certificate. key is the digest of the key to certify. The caller must have
-// checked that the machine has this key. If the request is accepted, Certify records the use of the
-// secret, like Use, and stores a new key. If it is refused, nothing changes.
+// Certify judges a request for a certificate. All parameters are digests: "bearer" identifies the
+// presented secret, "held" the key that authenticated the connection (zero without a client
+// certificate), and "key" the key to certify. The caller must have checked that the machine holds the
+// key to certify. If the request is accepted, Certify records the use of the secret, like Use, and
+// stores the key if it is new. If the request is refused, nothing changes.
 func (r *Row) Certify(bearer, held, key secret.Digest) (s Standing, changed bool, err error) {
 	s = r.judge(bearer)
 	if s != Current && s != Next {

@@ -1,12 +1,11 @@
 // Package keystore opens the private keys of the plane's certificate authority. A key is either in
 // a private PEM file, or in a hardware token that a PKCS #11 URI names (RFC 7512). A key file can
 // contain such a URI instead of a key, so that code that reads the data directory does not need to
-// distinguish the two cases. The PIN of a token is in the file that pin-source in the URI names,
-// and never in an argument.
+// distinguish the two cases. A token's PIN is never passed as an argument: it is read from the file
+// named by the URI's "pin-source" attribute.
 //
 // PKCS #11 needs cgo, and planed is normally built without cgo. Only a build with
-// cgo and the tag pkcs11 can open tokens. Other builds report this when they find a
-// URI.
+// cgo and the tag pkcs11 can open tokens. Other builds return an error for such a URI.
 //
 // The package must not know what the keys are for.
 package keystore
@@ -55,7 +54,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	return k, nil
 }
 
-// Create opens the key in a token, and creates it if there is none.
+// Create opens a key in a hardware token, creating the key if it does not exist.
 func Create(ctx context.Context, uri string) (crypto.Signer, error) { return open(ctx, uri, true) }
 
 func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {

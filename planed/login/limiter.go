@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Limiter limits the failures of each source.
+// Limiter limits the number of failed attempts from each source address.
 type Limiter struct {
 	Now func() time.Time
 
@@ -25,9 +25,9 @@ type failures struct {
 }
 
 const (
-	// limitWindow is how long a failure counts, and how long the hash of a source is kept (R18).
+	// limitWindow is how long a source's hash and its failures are remembered (R18).
 	limitWindow  = 10 * time.Minute
-	limitPerHost = 30 // how many failures of one source are allowed within limitWindow
+	limitPerHost = 30 // failures allowed per source within limitWindow
 	limitSources = 8192
 )
 
@@ -46,7 +46,7 @@ func (l *Limiter) source(remote string) [16]byte {
 	return l.keyed(id)
 }
 
-// keyed is a digest with a key that only this process has.
+// keyed returns an HMAC of id, using a key that only this process knows.
 func (l *Limiter) keyed(id string) [16]byte {
 	l.once.Do(func() {
 		rand.Read(l.key[:])
@@ -57,9 +57,9 @@ func (l *Limiter) keyed(id string) [16]byte {
 	return [16]byte(h.Sum(nil)[:16])
 }
 
-// Network returns a digest of the network to which an address belongs. This network has more
-// addresses than a source that Fail counts, because somebody with one address of a network can
-// easily get others.
+// Network returns a digest of the network to which an address belongs. It groups addresses more
+// coarsely than Fail does (/24 for IPv4, /48 for IPv6), because somebody with one address in a network
+// can easily get others.
 func (l *Limiter) Network(remote string) [16]byte {
 	if ap, err := netip.ParseAddrPort(remote); err == nil {
 		a := ap.Addr().Unmap()

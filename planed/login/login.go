@@ -1,5 +1,6 @@
 // Package login verifies that a person who logs in holds an SSH key. It issues
-// nonces, verifies signatures over them, and limits the failures of each source.
+// nonces, verifies signatures over them, and limits the number of failed attempts from each source
+// address.
 //
 // # Nonces
 //
@@ -14,11 +15,11 @@
 // stranger can send any number of requests with the key of a person and a bad signature,
 // and any number of valid signatures by unknown keys.
 //
-//   - A used nonce is remembered for the key that signed it. The plane uses a nonce (Use)
-//     only after it has found that the key is known. Strangers therefore fill no table,
+//   - A used nonce is remembered for the key that signed it. The plane marks a nonce as used
+//     (Verifier.Use) only after it has found that the key is known. Strangers therefore fill no table,
 //     and one person's logins do not count against another's.
 //   - Failures are counted for each source, but the count only changes how the next
-//     failure is answered. A valid signature by a known key never depends on it.
+//     failure is answered. A valid signature by a known key is accepted regardless of the count.
 //   - Verifying a signature takes less than a millisecond. The exceptions are signatures
 //     by long RSA keys (Key.Slow). The plane verifies these only if the key is known.
 //
@@ -53,7 +54,7 @@ import (
 const nonceLife = 2 * time.Minute
 
 const (
-	maxUsed      = 1 << 17 // how many uses of nonces are remembered for one key; enough to transfer 100,000 machines at once
+	maxUsed      = 1 << 17 // nonce uses remembered per key; enough to transfer 100,000 machines at once
 	maxKey       = 16 << 10
 	maxSignature = 32 << 10
 	minRSABits   = 2048
@@ -65,7 +66,7 @@ var (
 	ErrNonce     = errors.New("the challenge is unknown, expired or already used")
 	ErrKey       = errors.New("the public key cannot be used to log in")
 	ErrSignature = errors.New("the signature is not valid")
-	ErrFull      = errors.New("this key signs too many logins and changes at once")
+	ErrFull      = errors.New("this key has signed too many logins and changes in a short time")
 	ErrNoTouch   = errors.New("the signature does not come from a security key that was touched")
 )
 
@@ -83,8 +84,8 @@ type Verifier struct {
 	used map[string]uses // by fingerprint
 }
 
-// uses are the used nonces of one key, with the time at which they would have expired, in
-// milliseconds since 1970. The entries are small, because one key can have many.
+// uses maps each nonce that one key has used to the nonce's expiry time, in Unix milliseconds. The
+// entries are small, because one key can have many.
 type uses map[use]int64
 
 // use is a digest that identifies one use of a nonce. For a change of rights, the digest also
@@ -123,7 +124,7 @@ func (v *Verifier) Challenge() wire.ChallengeAnswer {
 type Key struct {
 	Fingerprint string // SHA256:…
 	Authorized  string // authorized_keys form, without comment
-	Slow        bool   // verifying a signature by this key takes long, because it is a long RSA key
+	Slow        bool   // a long RSA key, whose signatures are slow to verify
 }
 
 // Signed is a valid signature. Before acting on it, the caller must pass it to
@@ -304,9 +305,9 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 	return head, expires, nil
 }
 
-// Use records that the nonce of a signature was used. It returns ErrNonce if it was
-// already used before. Call it only if the key belongs to a person. Otherwise, strangers could fill
-// the memory with used nonces.
+// Use records that the nonce of a signature was used. It returns ErrNonce if the nonce was used before.
+// Call it only if the key belongs to a person. Otherwise, strangers could fill the memory with used
+// nonces.
 func (v *Verifier) Use(s Signed) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -11,8 +11,8 @@
 //   - The answer to a claim can get lost. The plane therefore hands out a claimed order again if
 //     the machine does not list it in its next claim. The machine's journal makes sure that the
 //     order runs only once (R38).
-//   - The plane can be wrong about the end of an order that it handed out, for example after it was
-//     restored from a backup. A report of the machine corrects such an end (see final).
+//   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
+//     report from the machine then corrects the outcome (see Order.final).
 //
 // The package must not know HTTP, stores, or what is in an order.
 package order
@@ -28,13 +28,13 @@ import (
 )
 
 const (
-	// Lease is the time within which a machine must report again about an order that it has. After
-	// that, the plane shows the machine as silent.
+	// Lease is the longest time allowed between a machine's reports on a claimed order. After that, the
+	// plane shows the machine as silent.
 	Lease = 5 * time.Minute
 	// KeptFor is how long the plane keeps the record of an order that has ended.
 	KeptFor = 30 * 24 * time.Hour
-	// retryAfter is how long the plane waits before it hands out an order again that a machine gave
-	// back. Meanwhile, the machine gets other orders.
+	// retryAfter is how long the plane holds back an order after the machine has returned it. Meanwhile,
+	// the machine gets other orders.
 	retryAfter = 30 * time.Second
 	// Every is how often a machine asks for orders if no check announces one.
 	Every = 15 * time.Minute
@@ -54,7 +54,7 @@ type Order struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
 	Submitter string `json:"submitter"` // a person's name
-	Owner     string `json:"owner"`     // the owner of the machine when the order was submitted, or after the last transfer that kept the order
+	Owner     string `json:"owner"`     // the machine's owner at submission; updated if a transfer keeps the order
 	Content   string `json:"content"`   // Content, Replaces and Lane are digests: see wire.OrderSubmission
 	Replaces  string `json:"replaces,omitempty"`
 	Lane      string `json:"lane,omitempty"`
@@ -65,7 +65,7 @@ type Order struct {
 	Blocker string `json:"blocker,omitempty"` // why the machine gave the order back
 	Code    string `json:"code,omitempty"`    // why the order ended without a result
 	Exit    *int   `json:"exit,omitempty"`
-	Claims  int64  `json:"claims,omitempty"` // how often the order was handed out
+	Claims  int64  `json:"claims,omitempty"` // how many times the order was handed out
 
 	SubmittedAt time.Time `json:"submitted_at"`
 	ExpiresAt   time.Time `json:"expires_at"`
@@ -74,7 +74,7 @@ type Order struct {
 	EndedAt     time.Time `json:"ended_at,omitzero"`
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
-	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order. Only in memory
+	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order; kept in memory only
 }
 
 // New returns a new order. The store must set its number.
@@ -117,8 +117,8 @@ func (o *Order) StateAt(now time.Time) string {
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease.
-// opened is when the plane was started. The time before that does not count, because the plane could
-// receive no reports.
+// "opened" is when the plane started. Silence before then is ignored, because the plane could not
+// receive reports.
 func (o *Order) Silent(now, opened time.Time) bool {
 	last := o.ClaimedAt
 	for _, t := range []time.Time{o.RenewedAt, opened} {
@@ -142,9 +142,9 @@ func (o *Order) Claim(now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.claim", "")}
 }
 
-// final reports whether the end of the order is certain: the machine has reported it, or has never
-// had the order. If the plane ended an order that it had handed out, a later report of the machine
-// replaces this end.
+// final reports whether the order's outcome is certain, either because the machine reported it or
+// because the machine never had the order. If the plane ended an order after handing it out, a later
+// report from the machine overrides that outcome.
 func (o *Order) final() bool {
 	switch o.State {
 	case wire.OrderCancelled, wire.OrderExpired:
@@ -155,9 +155,9 @@ func (o *Order) final() bool {
 	return o.Ended()
 }
 
-// Report applies a report of the machine. A repeated report changes nothing. If a report says that
-// the machine did not start the order, but the machine has claimed the order again since, the report
-// is late and changes nothing either (see wire.OrderReport.Claim).
+// Report applies a report from the machine. A repeated report changes nothing. If a report says that
+// the machine did not start the order, but the machine has claimed the order again since, the report is
+// late and changes nothing either (see wire.OrderReport.Claim).
 func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
 	late := r.Claim != 0 && r.Claim != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
 	if o.final() || late {
@@ -194,8 +194,8 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	return true, o.end(state, code, "machine:"+o.Machine, now)
 }
 
-// End ends the order without a report of the machine. A waiting order becomes cancelled. An order
-// that the machine has becomes interrupted, because its result is unknown.
+// End ends the order without a report from the machine. A waiting order becomes cancelled. A claimed or
+// running order becomes interrupted, because its result is unknown.
 func (o *Order) End(code, actor string, now time.Time) []audit.Event {
 	if o.State == wire.OrderWaiting {
 		return o.Withdraw(code, actor, now)
@@ -218,9 +218,9 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, actor, "order.end", code)}
 }
 
-// Cancel cancels the order for a person. If the machine has already claimed the order, it can start
-// it at any time, so Cancel returns ErrStarted. If this machine is silent, it has possibly never
-// received the order, so Cancel cancels the order nevertheless.
+// Cancel cancels the order at a person's request. It returns ErrStarted for a claimed order, because
+// the machine could start it at any time. If the machine is silent, however, the order may never have
+// arrived, so it is cancelled anyway.
 func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:
@@ -233,8 +233,8 @@ func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event
 	return o.Withdraw("", by.Actor, now), nil
 }
 
-// View returns what the API shows about the order. m is the machine of the order. If m is nil, the
-// result does not say which blockers the order waits for.
+// View returns what the API shows about the order. m is the order's machine. If m is nil, the result
+// omits the machine's blockers.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
 	v := wire.OrderRecord{ID: o.ID, Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Entry has those fields of an order that the plane needs to manage the queue of a machine. It is
-// derived from the Order. A queue can have thousands of entries, so they have a short binary format.
+// Entry holds the fields that the plane needs to manage the queue of a machine. It is derived from the
+// Order. A queue can have thousands of entries, so they are stored in a compact binary format.
 type Entry struct {
 	Number    uint64
 	ID        string
@@ -27,8 +27,8 @@ type Entry struct {
 	Replaces  Digest
 }
 
-// Digest contains the first 16 bytes of a digest in wire.OrderSubmission. It is zero if the
-// submission does not have this digest.
+// Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
+// submission omitted it.
 type Digest [16]byte
 
 func digestOf(s string) (d Digest) {
@@ -116,15 +116,15 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 	return out
 }
 
-// Next returns the index of the entry that the machine gets, or -1. queue has all orders of the
-// machine that have not ended, the oldest first.
+// Next returns the index of the entry that the machine gets, or -1. queue holds the machine's
+// unfinished orders, oldest first.
 //
-// First, the plane hands out again those orders that the machine does not list although the plane
-// has handed them out before. The answer to that claim was possibly lost. After these, the machine
-// gets the oldest waiting order that can start:
+// If an order was already handed out but is missing from the machine's claim, the earlier answer may
+// have been lost, so the plane hands that order out again first. Otherwise, the machine gets the oldest
+// waiting order that can start:
 //
-//   - A lane contains the orders for one workspace. They start in the sequence of their submission.
-//     An order that cannot start therefore holds back the later ones of its lane.
+//   - A lane contains the orders for one workspace. They start first come, first served. An order that
+//     cannot start therefore holds back the later ones of its lane.
 //   - An order that must run alone starts only if nothing else runs on the machine. No other order
 //     starts while it runs.
 func Next(queue []Entry, c Claim, now time.Time) int {
@@ -156,9 +156,8 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 	return -1
 }
 
-// Waiting reports whether the next check of the machine should announce an order. It does not know
-// which sessions run on the machine. The machine therefore possibly gets no order when it asks for
-// one.
+// Waiting reports whether the answer to the machine's next check should announce an order. Waiting does
+// not know which sessions are running, so the machine may still get nothing when it asks for the order.
 func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
 	for _, e := range queue {
@@ -220,7 +219,7 @@ func tooLarge(of string, size, limit int64) error {
 // Held is the size of all orders that have not ended, in bytes.
 type Held struct {
 	Plane     int64
-	Submitter int64 // size of those that belong to the submitter of the new order
+	Submitter int64 // the share that belongs to the new order's submitter
 }
 
 // Admit decides whether the plane accepts a new order. It returns the waiting orders that the new

@@ -98,8 +98,8 @@ func hex(c byte) bool {
 }
 
 // hasQuad reports whether t contains four numbers from 0 to 255 with the same separator between
-// them, as in ip-192-0-2-17 or 17.2.0.192.example. More than four numbers in a row also count,
-// because any four of them could be the address.
+// them, as in ip-192-0-2-17 or 17.2.0.192.example. A longer run of numbers also matches, because any
+// four of them could be an address.
 func hasQuad(t string) bool {
 	var run int
 	var sep byte
@@ -152,8 +152,8 @@ func LooksLikeAddress(name string) bool {
 	return false
 }
 
-// Writer removes addresses from lines and passes the lines to W. It is the error
-// log of net/http, whose lines name the client.
+// Writer removes addresses from lines and passes the lines to W. It is used for the error log of
+// net/http, which includes client addresses.
 type Writer struct{ W io.Writer }
 
 func (w Writer) Write(p []byte) (int, error) {

@@ -9,8 +9,8 @@
 //
 // The engine can be killed at any time, steps can be repeated, and two persons can
 // control it at once. State holds the decisions. Its methods are pure, and the
-// store saves it. Every running plane has an Engine. It does what the state
-// requires on this plane, and reports the result.
+// store saves it. Every running plane has an Engine. The Engine does what the state requires on this
+// plane, and reports the result.
 //
 // # The invariant
 //
@@ -22,26 +22,25 @@
 // # Why it holds
 //
 // H(m) are the values on the disk of machine m, and A(p) are the values that plane
-// p accepts. P(m) is the version that m presented last. It is in the row of m and
-// durable before m gets its answer.
+// p accepts. P(m) is the version that m presented last. It is written durably to m's row before m gets
+// its answer.
 //
 //   - A depends only on the state (State.Accepts) and on the values in the files of
 //     p. After a crash, a plane therefore accepts what it accepted before. If an
 //     old deployment restores an old file, the plane still refuses the retired
 //     version in it, and says why.
-//   - Machines are told about the new version only from the step roll on. Roll begins when every
-//     live plane has reported that it accepts both values, so the next plane that a machine asks
+//   - Machines are told about the new version only once the roll step has begun. That step begins when
+//     every live plane has reported that it accepts both values, so the next plane that a machine asks
 //     accepts both. A plane that starts later reads the same state before it listens, and does not
 //     start without the values.
 //   - m stores a new value next to the old one and fsyncs it before it presents it.
 //     It drops the old value only after the new one was accepted. So H(m) always
 //     contains P(m). While both values are accepted, it does not matter which one m
 //     presents, or whether an answer is lost.
-//   - Narrow is decided in one transaction. It needs two facts: no row has P(m) ≠
-//     target, except those of excluded machines, and the last use of the old value
-//     is long enough ago. By the previous point, every other machine holds the
-//     target. If m checks in the same instant, it presents the old value once more
-//     at most, is refused, and presents the other value that it holds.
+//   - The decision to narrow is made in one transaction. It needs two facts: no row has P(m) ≠ target,
+//     except those of excluded machines, and the last use of the old value is long enough ago. By the
+//     previous point, every other machine holds the target. If m checks in the same instant, it
+//     presents the old value once more at most, is refused, and presents the other value that it holds.
 //   - P(m) becomes the old version again only if m presents the old value again,
 //     for example after its disk was reverted to a snapshot. If this happens before
 //     narrow, m prevents narrowing again. If it happens later, or if m was asleep
@@ -71,16 +70,15 @@
 //   - After it is written, before its digest is in the state: the engine finds the
 //     file and records its digest.
 //   - In roll and prove, only rows change. Uses are counted in memory and written
-//     in groups, like the times of checks, so a crash can lose the last few seconds
-//     of them. The time without uses (Quiet) therefore starts again when the store
-//     is opened. P(m), which decides about a machine, is durable before each
-//     answer.
+//     in groups, like check times, so a crash can lose the last few seconds of them. The time without
+//     uses (Quiet) therefore starts again when the store is opened. P(m), which determines whether a
+//     machine blocks narrowing, is durable before each answer.
 //   - In narrow, the actions that were not finished are repeated, as described
 //     above. If the files were erased, but the end was not recorded, the state
 //     still accepts the value in the files, and narrowing continues to its end. The
 //     same holds if one file still has a second copy of that value.
-//   - The command that controls the rotation can end at any time. The plane
-//     continues. It stays in roll while there is a straggler, and names it.
+//   - The command that controls the rotation can end at any time. The plane carries on with the
+//     rotation. As long as there are stragglers, it stays in the roll step and lists them.
 //
 // If two persons start a rotation at the same time, only one rotation starts, and
 // both control it. The audit log shows who excluded a machine.

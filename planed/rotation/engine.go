@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/audit"
 )
 
-// ReplicaLives is how long a replica counts as running after its last report.
+// ReplicaLives is how long a replica is considered alive after its last report.
 const ReplicaLives = 30 * time.Second
 
 const (
@@ -45,7 +45,7 @@ type Tally struct {
 	Last   time.Time // last use of the retiring version by a machine that is not excluded
 }
 
-// Caller describes all callers of one path that are not known machines.
+// Caller sums up the requests to one API path that did not come from known machines.
 type Caller struct {
 	Path string
 	Uses int64 // number of uses of the retiring value
@@ -55,20 +55,18 @@ type Caller struct {
 // Store is what an engine needs from the store.
 type Store interface {
 	RotationState(ctx context.Context, kind string) (State, error)
-	// Steer lets f change the state, in one transaction with its events. The
-	// session must still be valid in that transaction, unless it is zero. If f
-	// returns an error, nothing changes.
+	// Steer calls f to change the state, and stores the new state and f's audit events in one transaction.
+	// If session is not zero, that login session must still be valid in the transaction. If f returns an
+	// error, nothing changes.
 	Steer(ctx context.Context, kind string, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error)
 	// Tally counts the machines by the version that they presented last, and finds
-	// the last use of the retiring version. moved reports whether a version counts
-	// as the target. left reports whether a machine is excluded with --leave.
+	// the last use of the retiring version. The callback "moved" reports whether a version is equivalent
+	// to the target, and "left" reports whether a machine is excluded with --leave.
 	Tally(kind string, moved func(version int64) bool, left func(machine string) bool) Tally
-	// Callers returns the callers that are not known machines and used the retiring
-	// version.
+	// Callers returns the uses of the retiring version by unknown callers, grouped by path.
 	Callers(kind string) []Caller
-	// Behind returns the IDs of at most limit machines that still use another
-	// version than the target, ordered by ID. moved reports whether the version
-	// that a machine presented last counts as the target.
+	// Behind returns the sorted IDs of up to "limit" machines that are not on the target version yet. See
+	// Tally for "moved".
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	Report(ctx context.Context, r Replica) error
 	Replicas(ctx context.Context, kind string, since time.Time) ([]Replica, error)
@@ -79,11 +77,11 @@ type Store interface {
 // Material gives an engine access to one kind of material on its own plane. Its
 // methods are called by one goroutine at a time.
 type Material interface {
-	// Load reads the values on the host of this plane. Nothing changes until the caller calls hold,
+	// Load reads the values on the host of this plane. Nothing changes until the caller calls "hold",
 	// which stores the values for the next call of Apply.
 	Load() (primary Holding, secondary *Holding, hold func(), err error)
-	// Make returns the version and the digest of the new value. It creates the value if it does not
-	// exist yet, except for material that a person signs.
+	// Make returns the version and the digest of the new value. A gate token is created if it does not
+	// exist yet; signed material must already exist.
 	Make(version int64) (Holding, error)
 	// Apply makes this plane accept every value that is on its host and that the state
 	// accepts. It returns their versions.
@@ -156,7 +154,7 @@ func (e *Engine) Reload(ctx context.Context) error {
 	return nil
 }
 
-// Run makes passes until the context ends.
+// Run calls Pass repeatedly until the context ends.
 func (e *Engine) Run(ctx context.Context) {
 	for {
 		running := e.Pass(ctx)
@@ -269,7 +267,7 @@ func (e *Engine) narrow(ctx context.Context, s State) error {
 		e.proved, e.turned = s.Run.StartedAt, s.Run.Back
 	}
 	if s.Run.ProvedAt.IsZero() {
-		return nil // do not erase the retired value before every replica has verified that it refuses this value
+		return nil // keep the retired value until every replica has proved that it is refused
 	}
 	if e.Material.Only(s.Target()) {
 		return nil
@@ -325,8 +323,8 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	return f, nil
 }
 
-// missed returns the machines that still use another version than the target, and
-// the paths at which unknown callers recently used the retiring value.
+// missed returns the machines that are not on the target version yet, and the paths at which unknown
+// callers recently used the retiring value.
 func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 	names, err := e.Store.Behind(ctx, e.Kind, s.Moved, MaxNamed)
 	if err != nil {

@@ -15,10 +15,10 @@ import (
 // State is what the store keeps about the rotation of one kind of material.
 type State struct {
 	Kind    string
-	Version int64         // version in use while no rotation is running; 0: none yet
+	Version int64         // version in use while no rotation is running, or 0 if there is none yet
 	Digest  secret.Digest // digest of the value of Version
-	// Second is the version in the secondary file. The plane accepts it too while
-	// no rotation is running. 0: none.
+	// Second is the version in the secondary file, or 0 if there is none. While no rotation is running,
+	// the plane accepts both Version and Second.
 	Second       int64
 	SecondDigest secret.Digest
 	High         int64 // the highest version number so far; numbers are never reused
@@ -103,7 +103,8 @@ func (s *State) Target() int64 {
 
 // Moved reports whether a machine that last presented this version has the target value. If a
 // rotation of signed material goes back, the previous value gets another version number.
-// Machines that never stopped using this value still present its old number, and count as well.
+// Machines that never stopped using this value still present its old number, and Moved returns true for
+// that number too.
 func (s *State) Moved(version int64) bool {
 	if version == s.Target() {
 		return true
@@ -148,7 +149,7 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 	return false
 }
 
-// Holding is a version that the host of a plane has, and the digest of its value.
+// Holding identifies a value on the plane's host by its version and digest.
 type Holding struct {
 	Version int64
 	Digest  secret.Digest
@@ -164,7 +165,7 @@ type RetiredError struct {
 
 func (e *RetiredError) Error() string {
 	if e.Other {
-		return fmt.Sprintf("version %d of the %s material had another value before; use a new number", e.Version, e.Kind)
+		return fmt.Sprintf("version %d of the %s material was already used for another value; use a new number", e.Version, e.Kind)
 	}
 	return fmt.Sprintf("version %d of the %s material was retired and is no longer accepted", e.Version, e.Kind)
 }
@@ -219,10 +220,9 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 	return []audit.Event{s.event(now, "local:host", "adopt", detail)}, nil
 }
 
-// adoptOne ends a running rotation if the host of the plane has only one of the two values,
-// although both existed. This happens if the store was restored from a backup that was made
-// before the rotation ended, or if somebody removed a value. Machines that use the missing
-// value then fetch the remaining one.
+// adoptOne ends a running rotation if one of its two values has disappeared from the plane's host. This
+// happens if the store was restored from a backup that was made before the rotation ended, or if
+// somebody removed a value. Machines that use the missing value then fetch the remaining one.
 func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]audit.Event, error) {
 	r := s.Run
 	if secondary != nil || only.Version == r.From && r.ToDigest.IsZero() {
@@ -255,8 +255,7 @@ func (s *State) settle(primary Holding, secondary *Holding) {
 	s.High = max(s.High, s.Version, s.Second)
 }
 
-// signedFor returns the statement of a version. It is zero if the state does not
-// contain it.
+// signedFor returns the statement of a version. The result is zero if the state has no such statement.
 func (s *State) signedFor(version int64) Signed {
 	if version == s.Version {
 		return s.Signed
@@ -269,7 +268,7 @@ func (s *State) signedFor(version int64) Signed {
 	return Signed{}
 }
 
-// Given is the statement of the version that machines should hold now.
+// Given returns the signed statement for the version that machines should hold now.
 func (s *State) Given() Signed { return s.signedFor(s.Target()) }
 
 // known returns an error unless the version is in use and has this value.
@@ -291,7 +290,8 @@ func (s *State) known(h Holding) error {
 }
 
 // Skip makes the next version higher than one that a machine has reported. If the store was restored
-// from a backup, machines can have a higher version than the store knows. They refuse lower ones.
+// from a backup, machines can have a higher version than the store knows. Those machines would refuse a
+// lower version.
 func (s *State) Skip(reported int64) { s.High = max(s.High, reported) }
 
 // Begin is a request to start a rotation.
@@ -361,7 +361,7 @@ func (s *State) Made(h Holding) error {
 
 // Abort goes back to the previous value. Machines never accept a lower version of signed material.
 // If some machines could already hold the new value, a person must therefore sign the previous
-// value again, with the next version number. The parameter again holds that signature.
+// value again, with the next version number. The parameter "again" holds that signature.
 func (s *State) Abort(by string, again *Signing, now time.Time) ([]audit.Event, error) {
 	switch {
 	case !s.Running():
@@ -391,7 +391,7 @@ func (s *State) turn(by string, missed []string, now time.Time) []audit.Event {
 	fresh := r.Step == wire.StepWiden
 	r.Back, r.Step, r.StepAt, r.Missed = true, wire.StepRoll, now, missed
 	if fresh {
-		// Machines get the new value only from the step roll on, so no machine has it yet.
+		// The roll step has not begun, so no machine has the new value yet.
 		r.Step = wire.StepNarrow
 	}
 	detail := map[string]string{"to": num(r.From)}
@@ -437,9 +437,9 @@ func (s *State) Left(who string) bool { return s.Running() && slices.Contains(s.
 // Facts are what Advance needs to know to decide about the next step.
 type Facts struct {
 	Ready  bool      // every live replica accepts both values
-	Behind int       // machines that presented another version than the target and are not excluded
-	Last   time.Time // last use of the retiring value by a machine or path that is not excluded; zero: none
-	Since  time.Time // start of the count of uses; earlier uses are unknown
+	Behind int       // machines not yet on the target version, apart from excluded ones
+	Last   time.Time // when the retiring value was last used, if ever; ignores excluded machines and paths
+	Since  time.Time // when the store began to count uses; earlier uses are unknown
 	Flat   time.Duration
 	Missed []string // machines and paths that prevent narrowing, at most MaxNamed
 	Proved bool     // every live replica has verified that it refuses the retired value

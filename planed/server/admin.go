@@ -105,12 +105,12 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 	}
 }
 
-// PruneAudit implements admin.Service. It removes no entry that the audit sink has not
-// copied yet.
+// PruneAudit implements admin.Service. It refuses to remove entries that the audit sink has not copied
+// yet.
 func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.Pruned, error) {
 	if s.sink != nil && s.sink.Copied() < through.Seq {
 		return admin.Pruned{}, fault.New(fault.Refused, wire.CodeConflict, "cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.Copied()).
-			WithHint("see planed status for the error of the sink, or use --before %d", s.sink.Copied()+1)
+			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.Copied()+1)
 	}
 	return pruneAudit(ctx, s.store, first, through)
 }
@@ -156,7 +156,7 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 	return out, err
 }
 
-// Offline offers the maintenance of admin.Service while the plane is stopped.
+// Offline implements admin.Maintenance for use while the plane is stopped.
 type Offline struct {
 	Dir   string
 	Store store.Store

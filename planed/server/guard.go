@@ -16,11 +16,10 @@ import (
 // guard closes connections that stay in one state for too long. For example, the
 // client sends no first request, a request or an answer is transferred too slowly,
 // or a kept connection gets no further request. The time-outs of net/http would set
-// four deadlines for every check. Each is a timer of the runtime, and together they
-// take about a twentieth of the time of a check. Instead, guard works in rounds,
-// and a connection stores the number of the current round whenever its state
-// changes. Every few seconds, a round visits all connections. A limit is therefore
-// exceeded by at most two rounds, even if a clock jumps.
+// four deadlines for every check. Each deadline is a runtime timer, and together they add about 5% to
+// the cost of a check. Instead, guard works in rounds, and a connection stores the number of the
+// current round whenever its state changes. Every few seconds, a round visits all connections. A limit
+// is therefore exceeded by at most two rounds, even if a clock jumps.
 //
 // net/http reports a connection as active after it read the headers of a request.
 // The time for slow headers is therefore limited by limits.idle, or by limits.first
@@ -28,16 +27,17 @@ import (
 //
 // guard also limits the number of connections. If there are too many, it closes those that have
 // been in their state for the longest time. A new client is therefore always served. A machine
-// whose kept connection was closed opens another one, and a client that only holds connections
+// whose kept connection was closed opens another one, and a client that merely holds connections open
 // loses them. The limit leaves enough file descriptors for the store and the admin socket.
 //
 // net/http needs up to 25 times as much memory for headers as the client sent, because a short
-// line becomes an entry of a map. A connection therefore counts as one more for each KiB that it
-// sent since its last request. If there are too many, those with long headers are closed first.
+// line becomes an entry of a map. Connections are therefore weighted: each has a weight of 1, plus 1
+// for every KiB of headers in its current request. If the total is too high, connections with long
+// headers are closed first.
 //
-// The time of an active connection starts again after each successful write, so a
-// long list can take as long as its reader needs. Clients without a login session
-// get only short answers and cannot exploit this.
+// The time limit of an active connection restarts after each successful write, so a long list can take
+// as long as its reader needs. Clients without a login session get only short answers and cannot
+// exploit this.
 type guard struct {
 	limits limits
 	most   int // maximum weight of all connections; 0: no limit
@@ -67,8 +67,8 @@ type guarded struct {
 	g     *guard
 	state atomic.Int32 // an http.ConnState
 	since atomic.Int64 // the round in which it entered the state
-	sent  atomic.Int64 // bytes that arrived since the last answer, until the headers were complete
-	kib   int          // sent in KiB; guarded by g.mu
+	sent  atomic.Int64 // handshake and header bytes received since the last answer
+	kib   int          // the field "sent", in KiB; guarded by g.mu
 }
 
 // longHeaders is the number of KiB above which headers are unusually long. A handshake with a client
@@ -190,7 +190,7 @@ func (d *guarded) Close() error {
 	return d.Conn.Close()
 }
 
-// Write restarts the time limit of an active connection if it succeeds.
+// Write restarts an active connection's time limit after each successful write.
 func (d *guarded) Write(b []byte) (int, error) {
 	n, err := d.Conn.Write(b)
 	if err == nil && d.state.Load() == int32(http.StateActive) {
@@ -217,7 +217,7 @@ func (g *guard) changed(c net.Conn, st http.ConnState) {
 	}
 }
 
-// run makes rounds until ctx ends.
+// run starts a round every guardEvery until ctx ends.
 func (g *guard) run(ctx context.Context) {
 	t := time.NewTicker(guardEvery)
 	defer t.Stop()

@@ -23,7 +23,7 @@ type authority struct {
 	dir     string
 	current atomic.Pointer[ca.Server]
 
-	mu      sync.Mutex          // held while load runs; protects the fields more and retired
+	mu      sync.Mutex          // held while load runs; protects the fields below
 	more    []string            // URLs in addition to the one in plane.json
 	retired []*x509.Certificate // roots that are no longer trusted
 }
@@ -91,7 +91,7 @@ var (
 
 // mtlsConfig is the TLS configuration of the listener that requires a machine
 // certificate. Each handshake uses the current certificates and trusted roots.
-// Sessions are never resumed, because that would skip the certificate.
+// Sessions are never resumed, because that would skip verifying the client's certificate.
 func (s *Server) mtlsConfig() *tls.Config {
 	base := &tls.Config{
 		MinVersion:             tls.VersionTLS13,

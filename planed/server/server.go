@@ -53,8 +53,7 @@ type Server struct {
 	store store.Store
 	api   *api.API
 	certs certificates
-	// authority is also set if the plane presents the certificate of another
-	// authority (--tls-cert).
+	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority  *authority
 	sink       *audit.Sink
 	started    time.Time
@@ -82,7 +81,7 @@ type certificates interface {
 	Certificate() (*tls.Certificate, error)
 }
 
-// fileCert is the certificate of --tls-cert and --tls-key.
+// fileCert is the certificate given by --tls-cert and --tls-key.
 type fileCert struct {
 	certFile, keyFile string
 	current           atomic.Pointer[tls.Certificate]
@@ -177,8 +176,8 @@ func Start(o *Options) (_ *Server, err error) {
 }
 
 // sinkFits returns an error if the store does not contain the last entry of the
-// audit sink. The sink copies only durable entries. If one is missing, the audit
-// log was shortened, or the store is an older copy.
+// audit sink. The sink copies only durable entries. If the store lacks one of them, the audit log was
+// shortened, or the store is an older copy.
 func (s *Server) sinkFits() error {
 	last := s.sink.Last()
 	if last.Seq == 0 {
@@ -190,11 +189,11 @@ func (s *Server) sinkFits() error {
 	}
 	if len(doc.Entries) == 1 {
 		switch e := doc.Entries[0]; {
-		case audit.Head(e) == last, e.Seq == last.Seq+1 && e.Prev == last.Hash: // in the second case, the last copied entry is the last removed one
+		case audit.Head(e) == last, e.Seq == last.Seq+1 && e.Prev == last.Hash: // second case: the log was pruned exactly up to the last copied entry
 			return nil
 		case e.Seq > last.Seq:
 			return fault.New(fault.Refused, "audit_truncated", "the entries %d to %d of the audit log were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
-				WithHint("append them from the exported file, or move %s away; planed then starts a new one", s.opts.AuditSink)
+				WithHint("append them from the exported file, or move %s away; planed then starts a new copy", s.opts.AuditSink)
 		}
 	}
 	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is not in the store, which ends at entry %d",
@@ -211,7 +210,7 @@ func openCertificates(o *Options, own *authority) (certificates, error) {
 }
 
 // listenTCP listens on an address. flag is the command-line flag that sets this
-// address; the hint of the error names it.
+// address; it appears in the error's hint.
 func listenTCP(addr, flag string) (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err == nil {
@@ -286,8 +285,8 @@ func http1() *http.Protocols {
 	return p
 }
 
-// httpLog receives the log lines of net/http after their addresses were removed.
-// Most of these lines report a client that closed its connection.
+// httpLog receives the log lines of net/http, with addresses already removed. Most of these lines
+// report a client that closed its connection.
 type httpLog struct{ log hclog.Logger }
 
 func (h httpLog) Write(p []byte) (int, error) {
@@ -335,7 +334,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())
 		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
-			o.Log.Warn("--mtls-url has a former host of the plane; machines that do not know this host will connect to the plane's current host, at the same port", "url", o.MTLSURL, "plane", o.Plane.URL)
+			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this host will connect to the plane's current host, at the same port", "url", o.MTLSURL, "plane", o.Plane.URL)
 		}
 	}
 	o.Log.Info("serving", "url", o.Plane.URL, "version", o.Version, "machines", s.store.CountMachines())

@@ -6,11 +6,10 @@
 // Package rotation explains why a rotation is safe. These points are specific to
 // signed material:
 //
-//   - The values are in the store, as statements, and in the data directory, in
-//     plane.json and next to it. The rotation in the store decides which version is
-//     valid. The data directory changes last, in Erase, by one rename of
-//     plane.json. After a crash before the rename, Erase runs again. After a crash
-//     that follows the rename, Erase has nothing left to do.
+//   - The values are kept in two places: in the store as statements, and in the data directory
+//     (plane.json and the certificate files). The rotation in the store decides which version is valid.
+//     The data directory changes last, in Erase, by one rename of plane.json. After a crash before the
+//     rename, Erase runs again. After a crash that follows the rename, Erase has nothing left to do.
 //   - A machine reports which versions it uses. It reports a new version only after it
 //     has reached the plane with the new value. Narrowing depends on these reports, so it
 //     never locks out a machine that could not reach the plane with the new value.
@@ -19,8 +18,8 @@
 //     its credential. If there is no statement to fetch, no URL is refused.
 //   - A retired root is no longer trusted for machine certificates. The plane still
 //     presents the certificate that this root issued for the intermediate's key,
-//     next to the one of the new root. Machines that slept and trust only the old
-//     root can therefore return. This certificate has no other effect.
+//     along with the one that the new root issued. Machines that slept and trust only the old root can
+//     therefore still connect. This certificate has no other effect.
 //
 // The package must not know HTTP.
 package signed
@@ -45,7 +44,7 @@ type Now struct {
 	Version int64
 	Signed  rotation.Signed // zero: there is nothing to fetch
 	Retires bool            // another version is retiring
-	Spared  int64           // versions below this one do not count as retiring; set while a rotation goes back
+	Spared  int64           // while a rotation goes back, versions below this one are not retiring
 }
 
 // Want returns the version that a machine should fetch. ok is false if the machine
@@ -58,7 +57,7 @@ func (n *Now) Want(has int64) (version int64, ok bool) {
 }
 
 // Counted returns the version that machines should hold, and the lowest version
-// that counts as retiring. Both are 0 if no version is retiring.
+// that is treated as retiring. Both are 0 if no version is retiring.
 func (n *Now) Counted() (wanted, spared int64) {
 	if n == nil || !n.Retires {
 		return 0, 0
@@ -104,9 +103,9 @@ func digestOf(st *wire.Statement) (secret.Digest, error) {
 	return rootDigest(root), nil
 }
 
-// loaded returns the values on the host of a plane, with their versions in the state. value is
-// the digest of the value in use. The function has() reports whether the value with a given
-// digest is on the host.
+// loaded returns the values on the host of a plane, with their versions in the state. "value" is the
+// digest of the value in use. The callback "has" reports whether the value with a given digest is on
+// the host.
 func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.Holding, secondary *rotation.Holding) {
 	known := func(d secret.Digest) int64 {
 		if r := s.Run; s.Running() && d == r.FromDigest {

@@ -25,7 +25,7 @@ type Authority interface {
 	Retire(roots []*x509.Certificate) error
 }
 
-// Trust holds the roots that vouch for the plane. It implements rotation.Material.
+// Trust holds the plane's trust roots. It implements rotation.Material.
 type Trust struct {
 	Dir       string
 	Store     States
@@ -85,9 +85,9 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	return primary, secondary, func() {}, nil
 }
 
-// Make implements rotation.Material. It creates no root: planed ca new-root must already have
-// created it in the data directory. Make returns the version and the digest of the root that the
-// person signed to start the running rotation.
+// Make implements rotation.Material. The root must already be in the data directory, where "planed ca
+// new-root" creates it. Make returns the version and the digest of the root that the person signed to
+// start the running rotation.
 func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	h, err := made(t.Store, wire.MaterialTrust, version)
 	if err == nil && t.find(h.Digest) == nil {
@@ -174,7 +174,7 @@ func (t *Trust) Only(version int64) bool {
 	return err == nil && next == nil && rootDigest(t.Authority.Current().Root) == t.digest(version)
 }
 
-// InUse is the root that vouches for the plane's certificate, as PEM.
+// InUse returns the root of the plane's certificate chain, as PEM.
 func (t *Trust) InUse() string { return string(ca.EncodeCert(t.Authority.Current().Root)) }
 
 // Check returns an error if a rotation to the root in the statement could not succeed.
@@ -192,7 +192,7 @@ func (t *Trust) Check(st *wire.Statement) error {
 		return err
 	}
 	if next == nil || !next.Equal(root) || !slices.ContainsFunc(a.Roots, root.Equal) {
-		return fmt.Errorf("the plane does not present a certificate of the root %s; run planed ca new-root on the plane's host, then send SIGHUP to the plane", ca.Pin(root))
+		return fmt.Errorf("the plane does not present a certificate issued by the root %s; run planed ca new-root on the plane's host, then send SIGHUP to the plane", ca.Pin(root))
 	}
 	return t.Planes(st)
 }

@@ -23,20 +23,20 @@ const maxFormer = 60
 type URL struct {
 	Dir   string
 	Store States
-	// Present sends a test request to the plane under a host name, and returns
-	// whether the plane refused it because of that name.
+	// Present sends a test request to the plane using the given host name, and reports whether the plane
+	// refused it because of that name.
 	Present func(ctx context.Context, host string) (refused bool, err error)
 	// Changed is called with all URLs that the certificate of the plane must cover.
 	Changed func(urls []string)
 
 	mu    sync.Mutex
 	plane datadir.Plane
-	heard string // host of the latest new URL at which an owner has reached the plane; empty if there is none
+	heard string // host of the new URL, once an owner has reached the plane there
 	now   atomic.Pointer[addresses]
 }
 
-// addresses holds the URLs of the plane and which of them are accepted. It never
-// changes, but is replaced as a whole.
+// addresses holds the URLs of the plane and which of them are accepted. It is immutable; an update
+// replaces the whole value.
 type addresses struct {
 	Now
 	url      string           // the URL that the plane gives to people and new machines
@@ -45,8 +45,8 @@ type addresses struct {
 	refused  []string         // checks that are sent to these hosts are refused
 	retiring string           // host of the retiring URL
 	coming   string           // host of the new URL in the widen step; an owner must reach the plane there before machines do
-	// abandoned is the new URL of a rotation that was aborted after machines were sent there. A machine
-	// can still use it, so later statements and the plane's certificate must name it.
+	// abandoned is the URL to which machines were sent before their rotation was aborted. Some may still
+	// use it, so later statements and the plane's certificate must include it.
 	abandoned string
 }
 
@@ -65,7 +65,7 @@ func (u *URL) Now() *Now { return &u.now.Load().Now }
 // Current is the URL that the plane gives to people and new machines.
 func (u *URL) Current() string { return u.now.Load().url }
 
-// Own returns all URLs of the plane: current, former and coming ones.
+// Own returns all URLs of the plane: current, former and upcoming ones.
 func (u *URL) Own() []string { return u.now.Load().own }
 
 // hostOf returns the host of a URL, as it appears in the Host header.
@@ -75,8 +75,8 @@ func sameHost(a, b string) bool {
 	return b != "" && (len(a) == len(b) && strings.EqualFold(a, b) || len(a) == len(b)+4 && strings.EqualFold(a, b+":443"))
 }
 
-// Judge reports whether the plane's URL with this host name is retiring, and whether it is
-// already retired and refused. The host name comes from a machine's request.
+// Judge reports whether the host name in a machine's request belongs to a URL that is retiring, or to
+// one that is already retired and must be refused.
 func (u *URL) Judge(host string) (retiring, refused bool) {
 	p := u.now.Load()
 	if p.retiring == "" && len(p.refused) == 0 {
@@ -180,7 +180,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	if target := p.byNumber[s.Target()]; target != "" {
 		p.url = target
 	}
-	if s.Running() && s.Run.From > s.Run.To { // an abort has signed the old URL again
+	if s.Running() && s.Run.From > s.Run.To { // the rotation was aborted, and the old URL was signed with a higher version
 		p.abandoned = p.byNumber[s.Run.To]
 	}
 	if old := p.byNumber[s.Retiring()]; slices.Contains(accepted, old) {
@@ -249,7 +249,7 @@ func (u *URL) Erase(keep int64) error {
 	return nil
 }
 
-// Only reports whether plane.json has the URL of this version, and the retired URL as a former one.
+// Only reports whether plane.json lists this version's URL as current and the retired URL as former.
 func (u *URL) Only(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -270,7 +270,7 @@ func (u *URL) Check(st *wire.Statement) error {
 func (u *URL) Names(st *wire.Statement) error {
 	for _, url := range u.Own() {
 		if !slices.Contains(st.Planes, url) && url != st.URL {
-			return fmt.Errorf("it does not list %s, and some machines of this plane possibly still use that URL", url)
+			return fmt.Errorf("it does not list %s, and some machines may still use that URL", url)
 		}
 	}
 	return nil

@@ -10,13 +10,13 @@
 //   - creating and deleting automation tokens
 //   - transferring a machine
 //
-// The signature covers the change itself. The signature of a login counts for ten minutes
-// too, because released versions of fleet sign only logins.
+// The signature covers the change itself. A login's signature is also accepted for ten minutes, because
+// released versions of fleet sign only logins.
 //
 // Other changes need only the session:
 //
 //   - Admitting and approving machines gives nobody access to an existing machine. An
-//     operator who wants more uses planed serve --require-touch.
+//     operator who wants stricter checks can use planed serve --require-touch.
 //   - Renaming, labeling, rotating and deleting machines give nobody a right.
 //   - A browser session can only approve and deny machines. It ends with the login session
 //     that opened it.
@@ -42,19 +42,18 @@ import (
 )
 
 const (
-	// Recent is how long the signature of a login counts for changes.
+	// Recent is how long after a login its signature also authorizes changes.
 	Recent = 10 * time.Minute
-	// Youth is how long a key cannot vouch after it was added to an existing
-	// person.
+	// Youth is how long a key added to an existing person must wait before it can vouch.
 	Youth = time.Hour
 )
 
 var (
-	// ErrUnsigned is the error for a change without a signature that counts.
+	// ErrUnsigned is the error for a change without a recent signature.
 	ErrUnsigned = errors.New("this change needs a signature by your SSH key, or a login within the last ten minutes")
-	// ErrUntouched is the error if the plane requires a touch and the signature has
-	// none.
-	ErrUntouched = errors.New("this change needs a touch of your security key, or a login with a touch within the last ten minutes")
+	// ErrUntouched is returned if the plane requires a recent signature made by touching a security key,
+	// and there is none.
+	ErrUntouched = errors.New("this change needs a touch of your security key, unless you touched it to log in within the last ten minutes")
 )
 
 // YoungError is the error for a signature by a key that does not vouch yet.
@@ -78,12 +77,12 @@ type Proof struct {
 // Signature is one signature by a key of the person.
 type Signature struct {
 	Key     string    // fingerprint
-	From    time.Time // when the key begins to vouch; zero: it vouched from the start
+	From    time.Time // when the key begins to vouch; zero if it vouched from the start
 	At      time.Time // when the key signed
 	Touched bool
 }
 
-// Check returns nil if the signature counts for a change that is made now.
+// Check returns nil if the signature authorizes a change at the given time.
 func (s Signature) Check(needsTouch bool, now time.Time) error {
 	switch old := now.Sub(s.At).Abs() >= Recent; { // Abs, because At is in the future if the clock was set back
 	case old && needsTouch:
