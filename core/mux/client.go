@@ -17,13 +17,13 @@ import (
 // Server is the client of a running fleet-host. Its methods are safe for concurrent use.
 type Server struct {
 	build  Build
-	note   func(string)                            // is called with messages for the person; nil: no messages are wanted
-	stderr io.Writer                               // receives Answer.Said; nil: it is not wanted
-	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; nil: not possible
+	note   func(string)                            // receives messages for the person; may be nil
+	stderr io.Writer                               // receives Answer.Said; may be nil
+	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
 
 	mu     sync.Mutex
 	socket string
-	own    *private // nil: other commands share fleet-host
+	own    *private // the private fleet-host, or nil if a shared one is used
 	ready  net.Conn // an open connection that no request has used yet
 }
 
@@ -40,7 +40,7 @@ func (s *Server) where() string {
 	return s.socket
 }
 
-// Close ends a private fleet-host and its connections. A shared one continues.
+// Close ends a private fleet-host and its connections. A shared fleet-host keeps running.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,7 +140,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 			return nil, fault.New(fault.Unreachable, "mux", "fleet-host ended before it answered")
 		case err != nil:
-			return nil, fault.New(fault.Unreachable, "mux", "cannot read the answer of fleet-host: %w", err)
+			return nil, fault.New(fault.Unreachable, "mux", "cannot read the answer from fleet-host: %w", err)
 		case a.Superseded:
 			return nil, errGone
 		case a.Note != "":
@@ -176,8 +176,8 @@ func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
 	return a, conn.Close()
 }
 
-// AskAsIs is like Call, but never replaces an older fleet-host. It changes s for this purpose, so
-// the caller must not use s for another request.
+// AskAsIs is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
+// use s for another request.
 func (s *Server) AskAsIs(ctx context.Context, h Hello) (*Answer, error) {
 	s.build, s.again = Build{}, nil
 	return s.Call(ctx, h)

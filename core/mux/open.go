@@ -25,8 +25,8 @@ import (
 type Options struct {
 	Program string // the path of fleet-host
 	Socket  string // the socket of the shared fleet-host (see quick.Socket)
-	// Former is where a fleet-host of an earlier release listens. After Open has started a new
-	// fleet-host, it removes this socket. The earlier fleet-host then finishes its work and ends.
+	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new
+	// fleet-host. The earlier fleet-host then finishes its work and ends.
 	Former string
 
 	// Private starts a fleet-host for this process only. That fleet-host ends together with this
@@ -40,7 +40,7 @@ type Options struct {
 	// connection.
 	Stderr  io.Writer
 	Verbose bool         // starts a private fleet-host with --verbose
-	Note    func(string) // is called with messages for -v; nil: no messages are wanted
+	Note    func(string) // receives messages for -v; may be nil
 }
 
 // LockOf returns the path of the lock file for a socket. A process holds the lock while it starts a
@@ -109,8 +109,8 @@ const (
 	waitDelay = time.Second
 )
 
-// Ready is the message of a fleet-host that was just started. Socket is set if fleet-host listens
-// there, and Error if it cannot listen.
+// Ready is the message that fleet-host sends at startup. It holds either the socket that fleet-host
+// listens on, or the reason why it cannot listen.
 type Ready struct {
 	Socket string `json:"socket,omitempty"`
 	Error  string `json:"error,omitempty"`
@@ -144,7 +144,7 @@ func (o Options) startShared(ctx context.Context, path string) (net.Conn, error)
 		cmd.Wait()
 		return nil, err
 	}
-	cmd.Process.Release() // this process does not wait for the end of fleet-host
+	cmd.Process.Release() // this process does not wait for fleet-host to exit
 	if o.Former != "" {
 		os.Remove(o.Former)
 	}
@@ -212,8 +212,7 @@ func ready(ctx context.Context, out io.Reader) (*Ready, error) {
 }
 
 // private is a fleet-host for this process only. This process holds the write end of a pipe to the
-// standard input of fleet-host. When this process ends, that input ends, and then fleet-host ends
-// too.
+// standard input of fleet-host. When this process exits, fleet-host reads EOF and exits too.
 type private struct {
 	cmd   *exec.Cmd
 	death io.Closer
@@ -240,7 +239,7 @@ func (s *Server) startPrivate(ctx context.Context, o Options) error {
 	// connection ends.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// Programs that fleet-host has started can keep its standard error open after fleet-host has
-	// ended. WaitDelay limits how long Wait reads from them.
+	// ended. WaitDelay limits how long Wait keeps reading that output.
 	cmd.WaitDelay = waitDelay
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start %s: %w", o.Program, err)

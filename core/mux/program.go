@@ -23,5 +23,5 @@ func Executable() (string, error) {
 }
 
 // BuildOf returns the build of a fleet-host program. If the program does not exist, its build
-// counts as older than all others.
+// is treated as older than all others.
 func BuildOf(program string) Build { return Build{Program: quick.Build(program)} }

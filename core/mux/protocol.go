@@ -37,7 +37,7 @@ const (
 	OpControl = "control"   // start, stop or restart an agent that does not answer
 	OpStatus  = "status"    // a list of the open connections
 	OpStop    = "stop"      // ends fleet-host
-	OpForget  = "forget"    // closes the SSH connections that were used for machines of one plane, and drops the API tokens
+	OpForget  = "forget"    // closes the SSH connections to one plane's machines and drops their API tokens
 	OpRun     = quick.OpRun // a command that fleet-host runs for the program fleet; see package quick
 )
 
@@ -67,16 +67,16 @@ type Hello struct {
 	Artifacts string `json:"artifacts,omitempty"`
 }
 
-// Answer is a message of fleet-host. It is final unless it has Note, Said, Need or Superseded.
+// Answer is a message from fleet-host. It is final unless one of the fields Note, Said, Need or
+// Superseded is set.
 type Answer struct {
 	Note string `json:"note,omitempty"` // a message for the person, with -v
-	// Said is output on standard error of a program that makes the connection, such as a
-	// ProxyCommand.
+	// Said is the standard error output of a program that makes the connection, such as a ProxyCommand.
 	Said []byte `json:"said,omitempty"`
 	// Need asks the client to send the route (sshconfig.Chain) as its next message.
 	Need bool `json:"need,omitempty"`
 	// Superseded means that the client is newer than this fleet-host. The client has to start a new
-	// fleet-host. This one ends when its other clients have finished.
+	// fleet-host. The old one exits when its other clients have finished.
 	Superseded bool `json:"superseded,omitempty"`
 
 	Error   *wire.CLIErrorDetail `json:"error,omitempty"`
@@ -126,8 +126,8 @@ func WriteMessage(w io.Writer, v any) error {
 // ErrMalformed is wrapped by every error about an invalid message.
 var ErrMalformed = errors.New("malformed message")
 
-// ReadMessage reads exactly one message. It reads no byte after the message, because these bytes
-// can belong to a stream.
+// ReadMessage reads exactly one message. It does not read ahead, because the bytes that follow may
+// belong to a stream.
 func ReadMessage(r io.Reader, v any) error {
 	b, err := ReadText(r, MaxMessage)
 	if err != nil {
@@ -139,7 +139,7 @@ func ReadMessage(r io.Reader, v any) error {
 	return nil
 }
 
-// ReadText is like ReadMessage, but returns the bytes of the message. most is the maximum size.
+// ReadText is like ReadMessage, but returns the raw message. "most" is the size limit in bytes.
 func ReadText(r io.Reader, most int) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 )
 
-// Loopback parses an address of the loopback interface with a port. It refuses host names, because
-// a name server decides what they mean. It also refuses unusual spellings, because other software
-// could read them as another address.
+// Loopback parses a loopback address with a port. It refuses host names, because a name server decides
+// what they mean. It also refuses unusual spellings, because other software could read them as another
+// address.
 func Loopback(addr string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(addr)
 	switch {

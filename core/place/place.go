@@ -1,8 +1,7 @@
-// Package place computes the data directory and the runtime directory of an installation of
-// agentd, and names the files in them. The installer computes both directories once, from facts
-// that it reads over SSH, and writes them into the service's arguments and into service.json. The
-// commands of agentd compute them again if no flag names them. Both call Resolve with the same
-// facts:
+// Package place computes an agentd installation's data and runtime directories, and names the files in
+// them. The installer computes both directories once, from facts that it reads over SSH, and writes
+// them into the service's arguments and into service.json. The commands of agentd compute them again if
+// no flag names them. The installer and agentd call Resolve with the same facts:
 //
 //   - Account, UID, Home: the account that SSH authenticated.
 //   - DataHome: XDG_DATA_HOME in a login shell of that account, or empty.
@@ -13,9 +12,9 @@
 //     ioreg failed, and Resolve returns an error.
 //   - RunUser: whether /run/user/UID is a directory that the account owns.
 //
-// The data directory in a home directory contains a digest of the MachineID, so that two hosts that
-// share a home directory over NFS have separate installations. A Survey finds the directory after
-// the MachineID has changed. The package accesses no files.
+// In user scope, the data directory's name is a digest of the MachineID, so that two hosts that share a
+// home directory over NFS have separate installations. A Survey finds the directory after the MachineID
+// has changed. The package accesses no files.
 package place
 
 import (
@@ -53,12 +52,12 @@ type Dirs struct {
 	Runtime string
 }
 
-// MaxRuntimeDir is the maximum length of a runtime directory. The paths of the sockets in
-// it must fit into sun_path, which has 104 bytes on darwin and 108 on linux, with the
-// final zero byte. The sockets of sessions have the longest names.
+// MaxRuntimeDir is the maximum length of a runtime directory's path. The paths of the sockets in it
+// must fit into sun_path, which has 104 bytes on darwin and 108 on linux, including the final zero
+// byte. The sockets of sessions have the longest names.
 const MaxRuntimeDir = 103 - len("/s_0123456789.sock")
 
-// SharedRuntime is the beginning of a runtime directory in /tmp. Such a directory is used only if no
+// SharedRuntime is the path prefix of a runtime directory in /tmp. Such a directory is used only if no
 // private directory has a path that is short enough. Another account can create it before agentd does.
 const SharedRuntime = "/tmp/fleet-agent-"
 
@@ -68,7 +67,7 @@ const (
 	InstallationFile = "installation"
 	SignersFile      = "signers"       // the keys whose signed statements the machine accepts
 	OrderSignersFile = "order-signers" // the keys that can sign only orders
-	LogRequestFile   = "log-request"   // the last request for the log that agentd has answered
+	LogRequestFile   = "log-request"   // the last log request that agentd answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LoginFile        = "login.json"    // the variables, umask and limits for orders
 	RestartingFile   = "restarting"    // in the runtime directory; written when agentd exits in order to be started again
@@ -78,7 +77,7 @@ const (
 	WorkspacesDir    = "workspaces"
 	VersionsDir      = "versions"
 	CurrentLink      = "current"
-	PreviousLink     = "previous" // the version that CurrentLink named before
+	PreviousLink     = "previous" // the version that was current before
 	LockFile         = "lock"
 	LogDir           = "log"
 	LogFile          = "log/agentd.log"
@@ -139,8 +138,8 @@ func Resolve(f Facts) (Dirs, error) {
 	return d, nil
 }
 
-// MachineDigest returns the first 16 hexadecimal digits of the SHA-256 of the MachineID, without
-// surrounding white space. If there is no ID, it returns "local".
+// MachineDigest hashes the trimmed machine ID with SHA-256 and returns the first 16 hexadecimal digits.
+// If there is no ID, it returns "local".
 func MachineDigest(machineID string) string {
 	id := strings.TrimSpace(machineID)
 	if id == "" || id == "uninitialized" {

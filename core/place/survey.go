@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// A home can contain a data directory whose name does not match the host's machine ID. Either the
-// host has a new ID, or the directory belongs to another host that shares the home.
+// A home directory can contain a data directory whose name does not match the host's machine ID. Either
+// the host has a new ID, or the directory belongs to another host that shares the home.
 //
-// The invariant: a host uses at most one data directory of a home, and never takes over one whose agent
-// runs on another host.
-// SurveyScript collects the evidence, over SSH or on the machine, and Survey judges it.
+// The invariant: a host uses at most one data directory in a home, and never takes over one whose agent
+// runs on another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey
+// judges it.
 //
-// One case cannot be decided. If the only installation of a home is idle and on a local disk, a
-// second host with this disk looks like the first host with a new ID and a new name. The service
-// starts the agent there (Survey.Runs), but an install needs more evidence (Survey.Own).
+// One case cannot be decided. If the only installation in a home is idle and on a local disk, a second
+// host with this disk looks like the first host with a new ID and a new name. The service starts the
+// agent there (Survey.Runs), but an install needs more evidence (Survey.Own).
 
-// Names in a data directory of user scope.
+// These files exist only in a user-scope data directory.
 const (
 	HostFile   = "host"   // the Host that ran the agent last
 	SharedFile = "shared" // exists if another host has used the home
@@ -32,17 +32,18 @@ type Host struct {
 // Line returns the content of HostFile.
 func (h Host) Line() []byte { return []byte(h.Digest + " " + h.Name + "\n") }
 
-// PerHost reports whether data has the form of a data directory that Resolve computes in user scope.
+// PerHost reports whether the path looks like a user-scope data directory, as computed by Resolve.
 func PerHost(data string) bool {
 	dir, id := path.Split(data)
 	return path.Base(dir) == "fleet-agent" && dir != "/var/lib/fleet-agent/" &&
 		(id == "local" || len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "")
 }
 
-// SurveyScript only reads. $1 is the data directory that Resolve computes. Unless an installation
-// is there, the script describes the installations beside it and those in the further arguments.
-// It prints four fields for each, and ends every field with a zero byte: the directory, the two
-// words of HostFile, and the observations. /proc/locks lists only the processes of this host.
+// SurveyScript lists installations without changing anything. $1 is the data directory that Resolve
+// computes. If $1 holds an installation, the script lists only that one. Otherwise it lists those in
+// sibling directories and in the remaining arguments. It prints four fields for each, and ends every
+// field with a zero byte: the directory, the two words of HostFile, and the observations. /proc/locks
+// lists only the processes of this host.
 const SurveyScript = `
 if [ -e "$1/installation" ]; then set -- "$1"; found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
 for d; do
@@ -76,7 +77,7 @@ type Candidate struct {
 // Survey lists the installations in a home.
 type Survey []Candidate
 
-// maxCandidates limits a Survey.
+// maxCandidates limits the number of installations in a Survey.
 const maxCandidates = 10_000
 
 // ParseSurvey reads the output of SurveyScript. It skips directories whose names fleet did not
@@ -95,17 +96,17 @@ func ParseSurvey(out string) (s Survey) {
 	return s
 }
 
-// Own returns the data directory of host h, or "" if h has none. linked lists the data directories from
-// the person's links to h. Own tries its rules from the strongest to the weakest, and uses the first
-// rule that matches exactly one installation.
+// Own returns the data directory of host h, or "" if h has none. The parameter "linked" holds the data
+// directories recorded in the person's links to h. Own tries its rules from the strongest to the
+// weakest, and uses the first rule that matches exactly one installation.
 func (s Survey) Own(h Host, linked ...string) string {
 	named := h.Name != "" && !strings.HasPrefix(h.Name, "localhost")
 	for _, fits := range []func(Candidate) bool{
 		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
 		func(c Candidate) bool { return c.Last.Digest == h.Digest },
 		func(c Candidate) bool { return named && c.Last.Name == h.Name && !c.Elsewhere },
-		// An old agent starts on every host of a shared home, and one SSH destination can lead to
-		// several such hosts.
+		// An old agent starts on every host that shares the home, and one SSH destination can lead to several
+		// such hosts.
 		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
 		func(c Candidate) bool {
 			return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared && !c.Elsewhere

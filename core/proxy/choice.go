@@ -5,16 +5,17 @@ import "fleet.example/fleet/core/secret"
 // A person can give these words instead of a URL.
 const (
 	Off   = "off"   // connect directly
-	Login = "login" // use the variables of the account's login
+	Login = "login" // use the proxy variables from the account's login environment
 )
 
-// Choice is the setting that a person asks for. The zero value asks for nothing.
+// Choice is the setting that a person asks for. The zero value means that no choice was made.
 type Choice struct {
 	Value   secret.Text // a URL, Off or Login
-	NoProxy *string     // nil: NO_PROXY of the login
+	NoProxy *string     // if nil, NO_PROXY from the login environment is used
 }
 
-// Resolve returns the setting that a machine should store, or nil to change nothing. stored can be nil.
+// Resolve returns the setting that a machine should store, or nil to keep the current one. "stored" is
+// the current setting, or nil if there is none.
 func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	s := login
 	if c.NoProxy != nil {

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// File is the name of a machine's setting in the agent's data directory.
+// File names the file in the agent's data directory that holds the proxy setting.
 const File = "proxy.json"
 
 type file struct {

@@ -25,17 +25,17 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// MaxText limits a URL and a list of exceptions, in bytes.
+// MaxText is the maximum length in bytes of a proxy URL or a NO_PROXY list.
 const MaxText = 32 << 10
 
-// Setting says how a program reaches the plane. The zero value means directly.
+// Setting says how a program reaches the plane. The zero value means a direct connection.
 type Setting struct {
 	URL     secret.Text
 	NoProxy string // the hosts that are reached directly, as in NO_PROXY
-	Chosen  bool   // a person chose the setting, so the variables of a login do not replace it
+	Chosen  bool   // a person chose the setting, so the login environment does not override it
 }
 
-// FromEnv returns the setting of HTTPS_PROXY and NO_PROXY, in upper or lower case.
+// FromEnv returns the setting given by HTTPS_PROXY and NO_PROXY, or by their lower-case forms.
 func FromEnv(getenv func(string) string) Setting {
 	return Setting{URL: secret.Of(cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))), NoProxy: cmp.Or(getenv("NO_PROXY"), getenv("no_proxy"))}
 }
@@ -65,7 +65,7 @@ func Parse(text secret.Text) (*url.URL, error) {
 // Check returns an error if the setting is invalid.
 func (s Setting) Check() (err error) {
 	if len(s.NoProxy) > MaxText {
-		return errors.New("the list of hosts without a proxy is longer than 32 KiB")
+		return errors.New("the list of hosts that bypass the proxy is longer than 32 KiB")
 	}
 	if !s.URL.Empty() {
 		_, err = Parse(s.URL)
@@ -73,7 +73,8 @@ func (s Setting) Check() (err error) {
 	return err
 }
 
-// Address returns the proxy's URL without user and password, or "". The plane must not get it.
+// Address returns the proxy's URL without user and password, or "". The address must never be sent to
+// the plane.
 func (s Setting) Address() string {
 	u, err := Parse(s.URL)
 	if err != nil {

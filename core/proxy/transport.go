@@ -17,7 +17,8 @@ import (
 const handshakeTimeout = 10 * time.Second
 
 // Apply makes t use the setting, and returns t. t must have a DialContext. An https:// proxy is
-// verified against the system's roots and planeRoots (PEM). Pass the errors of requests to Failure.
+// verified against the system's roots and planeRoots (PEM). If a request fails, call Failure to find
+// out whether the proxy was the cause.
 func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	via, err := Parse(s.URL)
 	if err != nil {
@@ -39,7 +40,8 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 		return t
 	}
 	// net/http would use the plane's TLS configuration for the proxy, including the client
-	// certificate. So net/http sees a plain proxy, whose placeholder name tells the dialer to add TLS.
+	// certificate. To prevent that, give net/http a plain HTTP proxy with a placeholder name. The dialer
+	// recognizes the name and adds TLS itself.
 	const placeholder = "tls-proxy.invalid:443"
 	dial, address, name := t.DialContext, via.Host, via.Hostname()
 	via.Scheme, via.Host = "http", placeholder
@@ -84,7 +86,8 @@ func (r refusal) Error() string {
 }
 
 // Failure explains the error of a request that failed at the proxy. It returns nil for other errors.
-// The result wraps no cause, so that no caller mistakes the proxy's certificate for the plane's.
+// The result wraps no cause, so that callers cannot mistake a bad proxy certificate for a bad plane
+// certificate.
 func Failure(err error) error {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r

@@ -16,14 +16,14 @@ import (
 var ErrForeign = errors.New("another account can read what is sent there")
 
 // CheckServer returns an error unless the process that listens at the other end runs as one of the
-// accounts. Clients call it before they send anything.
+// given user IDs. Clients call it before they send anything.
 func CheckServer(c *net.UnixConn, uids ...int) error {
 	uid, err := PeerUID(c)
 	if err != nil {
 		return err
 	}
 	if !slices.Contains(uids, uid) {
-		return fmt.Errorf("uid %d serves the socket %s, not uid %d: %w", uid, c.RemoteAddr(), uids[0], ErrForeign)
+		return fmt.Errorf("uid %d serves the socket %s (expected uid %d): %w", uid, c.RemoteAddr(), uids[0], ErrForeign)
 	}
 	return nil
 }

@@ -1,10 +1,9 @@
-// Package socket has functions for connections: listen on a private UNIX socket and connect to
-// one, find out which account is at the other end, and join two connections. It does not know
-// what the connections carry.
+// Package socket provides helpers to listen on and dial private UNIX sockets, find out which account is
+// at the other end, and join two connections. It does not know what the connections carry.
 //
 // A private socket connects two processes of one account. The server accepts no other account
-// (OwnPeer), and the client sends nothing to a server of another account (CheckServer). Another
-// account could otherwise create the directory of the socket first, for example in /tmp.
+// (OwnPeer), and the client sends nothing to a server that runs as another account (CheckServer).
+// Another account could otherwise create the directory of the socket first, for example in /tmp.
 package socket
 
 import (

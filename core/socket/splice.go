@@ -31,10 +31,10 @@ func spliceOne(to, from net.Conn) {
 }
 
 const (
-	// smallBuffer is the size in bytes of the first buffer of a stream. It is small because there
-	// can be many streams, and most transfer little data.
+	// smallBuffer is a stream's initial buffer size in bytes. It is small because there can be many
+	// streams, and most transfer little data.
 	smallBuffer = 16 << 10
-	// largeBuffer is the size of the buffer for a stream that transfers much data.
+	// largeBuffer is the size of the buffer for a stream that transfers a lot of data.
 	largeBuffer = 256 << 10
 )
 

@@ -9,7 +9,7 @@ import (
 )
 
 // Open opens a file that a person has named. The file can be a FIFO or a terminal, which can block
-// forever. Until such a file is closed, SIGINT and SIGTERM therefore make a blocked open or read return
+// forever. While such a file is in use, SIGINT and SIGTERM therefore make a blocked open or read return
 // context.Canceled.
 func Open(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {

@@ -38,7 +38,7 @@ func Decode(saved []byte) []byte {
 	return text
 }
 
-// ReadFile returns the decoded text of a file. It refuses a file with more than limit bytes.
+// ReadFile returns the decoded text of a file. It refuses a file with more than "limit" bytes.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	f, err := Open(path)
 	if err != nil {
@@ -67,15 +67,15 @@ func Check(text string) error {
 	return nil
 }
 
-// NewReader returns a reader of the decoded text, which needs constant memory. The reader does not
-// wait for input after an LF. It returns ErrEncoding for damaged UTF-16.
+// NewReader returns a reader that decodes text in constant memory. The reader does not wait for input
+// after an LF. It returns ErrEncoding for damaged UTF-16.
 func NewReader(saved io.Reader) io.Reader {
 	return &reader{in: bufio.NewReader(&ending{in: saved})}
 }
 
 type reader struct {
 	in         *bufio.Reader
-	started    bool // the encoding is known, and in returns UTF-8
+	started    bool // the encoding is known, and r.in returns UTF-8
 	inLine     bool // a part of the current line was read
 	afterFirst bool // the first line has ended
 	singleCR   bool // the first line has ended with a single CR
@@ -107,7 +107,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	return r.in.Discard(copy(p, part))
 }
 
-// lineEnd reads a line end, if one is next.
+// lineEnd consumes a line ending if one comes next.
 func (r *reader) lineEnd() bool {
 	if r.skip("\n") || r.skip("\r\n") {
 		return true
@@ -119,7 +119,7 @@ func (r *reader) lineEnd() bool {
 	return false
 }
 
-// skip reads s, if s is next. It waits for more input only while the input matches.
+// skip consumes s if it comes next. It waits for more input only while the input matches.
 func (r *reader) skip(s string) bool {
 	for i := range len(s) {
 		if next, err := r.in.Peek(i + 1); err != nil || next[i] != s[i] {
@@ -130,8 +130,8 @@ func (r *reader) skip(s string) bool {
 	return true
 }
 
-// ending repeats the first error of a reader. A terminal reports the end of input only once, and
-// bufio.Reader.Peek would use up this report.
+// ending keeps returning a reader's first error. A terminal reports EOF only once, and
+// bufio.Reader.Peek would otherwise swallow it.
 type ending struct {
 	in  io.Reader
 	err error

@@ -8,7 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// asUTF8 returns a reader that converts the input if it is UTF-16 (RFC 2781). Otherwise it returns in.
+// asUTF8 returns a reader that converts the input if it is UTF-16 (RFC 2781). Other input is returned
+// unchanged.
 func asUTF8(in *bufio.Reader) *bufio.Reader {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		unit := func(i int) uint16 {

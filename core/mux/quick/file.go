@@ -28,7 +28,7 @@ func dial(path string) (file, error) {
 	syscall.CloseOnExec(fd)
 	err = limit(fd, syscall.SO_RCVTIMEO, First)
 	if err == nil {
-		err = limit(fd, syscall.SO_SNDTIMEO, First) // limits Connect, which waits as long as the server accepts no connections
+		err = limit(fd, syscall.SO_SNDTIMEO, First) // bounds Connect, which blocks if the server is not accepting
 	}
 	if err == nil {
 		err = syscall.Connect(fd, &syscall.SockaddrUnix{Name: path})
@@ -62,7 +62,7 @@ type pollfd struct {
 
 const readable = 1 // POLLIN
 
-// patient removes the timeout of reads.
+// patient removes the read timeout.
 func (f file) patient() error { return limit(int(f), syscall.SO_RCVTIMEO, 0) }
 
 // width returns the width of a terminal, at least 1. It returns 0 for any other file.

@@ -6,7 +6,7 @@ import (
 )
 
 // Main runs the command through fleet-host if possible (see Try). Otherwise it replaces this
-// process with fleet-front and the same arguments. It returns the exit code. widen() lets this
+// process with fleet-front, passing the same arguments. It returns the exit code. widen() lets this
 // program use all processors.
 func Main(args []string, version string, widen func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"

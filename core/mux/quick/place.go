@@ -50,9 +50,9 @@ func Build(program string) int64 {
 	return st.ModTime().UnixNano()
 }
 
-// Socket returns the path of the socket of the shared fleet-host. dir is the person's directory for
-// sockets, and program is the path of fleet-host. The name contains a digest of the settings that
-// fleet-host depends on, so commands with other settings use another fleet-host.
+// Socket returns the shared fleet-host's socket path. dir is the person's directory for sockets, and
+// program is the path of fleet-host. The name contains a digest of the settings that fleet-host depends
+// on, so commands with different settings use a different fleet-host.
 func Socket(getenv func(string) string, dir, program string) string {
 	sum := uint64(14695981039346656037) // FNV-1a
 	add := func(s string) {

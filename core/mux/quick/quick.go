@@ -1,8 +1,7 @@
-// Package quick implements the program fleet, and its protocol with fleet-host. Most of the time of
-// a short command is the start of a program, because the memory of its libraries is loaded page by
-// page. fleet therefore has almost no libraries. fleet-host already runs and has open connections,
-// so fleet lets it run the command. fleet itself only connects the command to the person's
-// terminal:
+// Package quick implements the program fleet, and its protocol with fleet-host. A short command spends
+// most of its time on program startup, as library code is paged in. fleet therefore links almost no
+// libraries, and hands the command to fleet-host, which is already running and has open connections.
+// fleet itself only connects the command to the person's terminal:
 //
 //  1. fleet sends its arguments, environment and working directory to fleet-host, together with the
 //     writing end of a pipe.
@@ -18,26 +17,25 @@
 //
 //   - No session starts before Begin. If fleet-host does not send Begin, for example because the
 //     command has failed, fleet-front runs the command from the start and reports its errors.
-//   - After Begin, a session runs to its end, and only once. fleet chooses the session ID before
-//     that. If fleet-host ends, no matter after which byte, fleet-front attaches to the session
-//     with this ID. A command that only reads runs again if fleet has not printed any of its output
-//     yet, and fails otherwise.
+//   - After Begin, a session runs to its end, and only once. fleet chooses the session ID in advance.
+//     If fleet-host exits at any point, fleet-front attaches to the session with this ID. A command
+//     that only reads runs again if fleet has not printed any of its output yet, and fails otherwise.
 //   - If fleet-host ends, everything that it wrote is still in the pipe, and fleet prints that
 //     before it starts fleet-front. fleet-front therefore continues the session's output after the
-//     bytes that fleet has printed and the gaps that fleet-host has reported. Messages of
-//     fleet-host itself have their own kind of frame and do not count.
+//     bytes that fleet has printed and the gaps that fleet-host has reported. Messages from fleet-host
+//     itself have their own kind of frame and do not advance this offset.
 //   - Standard output and standard error come through one pipe, so fleet writes them in the same
 //     order as fleet-host.
-//   - fleet-host never gets the file descriptors 0 to 2 of fleet. If the person suspends fleet with
-//     Ctrl-Z, the output therefore waits in the pipe. If fleet cannot write output, it writes no
-//     more of it, and reports the error to fleet-host.
+//   - fleet-host never gets fleet's file descriptors 0 to 2. If the person suspends fleet with Ctrl-Z,
+//     the output therefore waits in the pipe. If fleet cannot write output, it writes no more of it,
+//     and reports the error to fleet-host.
 //   - fleet reads standard input only when fleet-host asks for it. A line that the person types for
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
 //     fleet-host ends, fleet-front sends the part that the session has not received, so no input is
 //     repeated or lost.
-//   - fleet catches signals before it sends Go, and the session starts only after Go. If no session
-//     starts, fleet stops catching signals and sends itself those that it has caught, so that none
-//     is lost.
+//   - fleet catches signals before it sends the Go frame, and the session starts only after that frame.
+//     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
+//     that none is lost.
 //   - Every wait has a deadline, except waiting for the command to end and waiting for the person's
 //     terminal.
 //
@@ -73,12 +71,12 @@ const (
 	// bulk is the minimum length of output, in bytes, that fleet moves from the pipe to its
 	// destination without reading it. Shorter output is read and written.
 	bulk = 16 << 10
-	// pipeSize is the size of the pipe for a command with much output, in bytes. fleet-host can then
+	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. fleet-host can then
 	// write a whole batch of output without waiting for fleet.
 	pipeSize = 512 << 10
-	// keptInput is how much of the last input fleet keeps for fleet-front, in bytes. It is more than
-	// the session can lack when fleet-host ends: the window of a session (frame.Window), and the input
-	// that was on its way there.
+	// keptInput is how many bytes of recent input fleet keeps for fleet-front to resend. It exceeds the
+	// most that can be lost when fleet-host exits: one session window (frame.Window) plus the input in
+	// transit.
 	keptInput = 512 << 10
 )
 
@@ -119,13 +117,13 @@ type attempt struct {
 
 	reading sync.Mutex // held while standard input is read
 	read    int64      // how many bytes of standard input were read
-	input   []byte     // the last bytes that were read: at least keptInput, or all of them if there were fewer
+	input   []byte     // the most recent input; trimmed to no less than keptInput bytes
 
 	sending sync.Mutex
 	frames  atomic.Int64     // the number of frames received so far
 	early   []syscall.Signal // signals that were caught before Begin
 	last    syscall.Signal   // the last signal that was sent to fleet-host
-	lastAt  int64            // the value of frames when the signal in the field last was sent
+	lastAt  int64            // the value of "frames" when the last signal was sent
 }
 
 func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
@@ -174,15 +172,14 @@ func Signals() []os.Signal {
 }
 
 // Twice is the time within which a repetition of the same signal is ignored. timeout(1) sends its
-// signal to the process and then to its process group, so fleet gets it twice, although nobody
-// interrupts a second time.
+// signal to the process and then to its process group, so fleet gets it twice for a single interrupt.
 const Twice = 100 * time.Millisecond
 
 // RejoinFlag is a flag of `fleet exec`. With it, fleet-front continues a command after fleet-host
-// has ended. The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that has
-// possibly started. OFFSET is where its output continues. SIGNAL is the number of a signal that has
-// possibly not reached the command, or 0. INPUT is how many bytes of standard input were read. FILE
-// is the descriptor of an open file with the last of these bytes, or 0.
+// has ended. The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may
+// have started. OFFSET is where its output continues. SIGNAL is the number of a signal that may not
+// have reached the command, or 0. INPUT is how many bytes of standard input were read. FILE is the
+// descriptor of an open file that holds the tail of that input, or 0.
 const RejoinFlag = "rejoin"
 
 // isExec reports whether the command is `fleet exec`. fleet-host runs no other command that starts
@@ -199,8 +196,8 @@ func (a *attempt) rejoin() []string {
 	}
 	a.reading.Lock() // never unlocked: feed must read nothing more, so that fleet-front gets the rest of the input
 	sig := syscall.Signal(0)
-	// If no frame arrived after the last signal was sent, fleet-host has possibly ended before it
-	// forwarded that signal. fleet-front then sends the signal again.
+	// If no frame arrived after the last signal was sent, fleet-host may have exited before it forwarded
+	// that signal. fleet-front then sends the signal again.
 	if a.lastAt == a.frames.Load() {
 		sig = a.last
 	}
@@ -208,8 +205,8 @@ func (a *attempt) rejoin() []string {
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
 }
 
-// handInput writes a.input to a file that has no name any more. It returns a descriptor that
-// fleet-front inherits, or 0 if there is no input or the file cannot be written.
+// handInput writes a.input to an unlinked file. It returns a descriptor that fleet-front inherits, or 0
+// if there is no input or the file cannot be written.
 func (a *attempt) handInput() int {
 	if len(a.input) == 0 {
 		return 0
@@ -224,7 +221,7 @@ func (a *attempt) handInput() int {
 	if _, err := f.Write(a.input); err != nil {
 		return 0
 	}
-	fd, err := syscall.Dup(int(f.Fd())) // unlike f, the copy stays open in the next program
+	fd, err := syscall.Dup(int(f.Fd())) // unlike f, the copy stays open across exec
 	if err != nil {
 		return 0
 	}
@@ -405,9 +402,9 @@ func errno(err error) syscall.Errno {
 }
 
 // unwritten returns the result of a command whose output cannot be written. If the reader of the
-// output has closed its pipe, as head(1) does, unwritten returns the exit code of a local command
-// that SIGPIPE ends. For other problems, it returns an error if fleet-front can continue the
-// command, because fleet-front then reports the problem.
+// output has closed its pipe, as head(1) does, unwritten returns the exit code that a local command
+// would have if SIGPIPE killed it. For other problems, it returns an error if fleet-front can continue
+// the command, because fleet-front then reports the problem.
 func (a *attempt) unwritten() (exit int, err error) {
 	exec := a.isExec()
 	if a.failed == syscall.EPIPE && (exec || a.at > 0) {
@@ -432,7 +429,7 @@ func (a *attempt) feed() {
 		}
 		await(int(a.stdin.Fd()))
 		a.reading.Lock()
-		n, _ := a.stdin.Read(buf) // an error counts as the end of the input, which is a frame with 0 bytes
+		n, _ := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
 		a.read += int64(n)
 		if len(a.input) >= 2*keptInput {
 			a.input = append(a.input[:0], a.input[len(a.input)-keptInput:]...)

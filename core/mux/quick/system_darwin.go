@@ -14,7 +14,7 @@ func resolved(exe string) string {
 	return exe
 }
 
-// await waits until a read from the file does not block.
+// await waits until fd is readable.
 func await(fd int) {
 	p := pollfd{fd: int32(fd), events: readable}
 	for p.revents == 0 {
@@ -22,7 +22,7 @@ func await(fd int) {
 	}
 }
 
-// move always fails, because this system cannot move bytes from a pipe to another file.
+// move always fails, because macOS has no splice(2).
 func move(int, int, int64) (int64, error) { return 0, syscall.ENOTSUP }
 
 // xucred is struct xucred of sys/ucred.h.

@@ -17,7 +17,7 @@ func peerUID(fd int) (int, error) {
 	return int(cred.Uid), nil
 }
 
-// await waits until a read from the file does not block.
+// await waits until fd is readable.
 func await(fd int) {
 	p := pollfd{fd: int32(fd), events: readable}
 	for p.revents == 0 {

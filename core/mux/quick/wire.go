@@ -11,37 +11,35 @@ import (
 // OpRun is the value of mux.Hello.Op with which fleet asks fleet-host to run a command.
 const OpRun = "run"
 
-// hello returns the mux.Hello that comes before the Request, encoded as a message. built is what
-// Build returns for fleet-host.
+// hello returns the mux.Hello that comes before the Request, encoded as a message. "built" identifies
+// the fleet-host program (see Build).
 func hello(built int64) []byte {
 	return message(`{"op":"` + OpRun + `","build":{"program":` + strconv.FormatInt(built, 10) + `}}`)
 }
 
-// Answers of fleet-host to a Request. Each answer is one byte. If fleet-host disconnects without an
-// answer, it has started nothing.
+// These are fleet-host's answers to a Request. Each answer is one byte. If fleet-host disconnects
+// without an answer, it has started nothing.
 const (
 	Begin     = 'b' // fleet-host starts the session now
 	BeginRead = 'i' // the same, for a command that reads standard input
 )
 
-// A frame consists of a kind and a number. These are the kinds of the frames that fleet-host writes
-// to the pipe, and what the number of each means. The bytes of output and notices come directly
-// after their frame.
+// A frame consists of a kind and a number. fleet-host writes these kinds to the pipe; the comments say
+// what the number means. Output and notices directly follow their frame.
 const (
-	Stdout = 'o' // standard output of the session: the number of bytes
+	Stdout = 'o' // number of bytes of the session's standard output
 	Stderr = 'e'
-	Notice = 'n' // a message of fleet-host itself, for standard error: the number of bytes
-	Gap    = 'g' // output that is missing, because the machine has deleted it: the number of bytes
+	Notice = 'n' // number of bytes in a message from fleet-host itself, for standard error
+	Gap    = 'g' // number of bytes of output that are missing because the machine deleted them
 	Exit   = 'x' // the exit code
 )
 
-// These are the kinds of the frames that the program fleet sends over the socket, and what the
-// number of each means.
+// The fleet program sends these kinds of frame over the socket; the comments say what the number means.
 const (
 	Go     = 'r' // no number; fleet catches signals now, so fleet-host can start the session
 	Signal = 'k' // the number of a signal
-	Failed = 'f' // fleet cannot write standard output or standard error: the errno
-	Input  = 'i' // standard input: the number of bytes, which come directly after this frame; 0: the input has ended
+	Failed = 'f' // errno from a failed write to standard output or standard error
+	Input  = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input
 )
 
 // MaxInput limits the bytes that follow an Input frame.
@@ -84,7 +82,7 @@ const MaxRequest = 512 << 10
 type Request struct {
 	Session string // the ID for the new session
 	Dir     string // the working directory
-	Width   int    // the width of the terminal at standard output; 0: it is no terminal
+	Width   int    // terminal width, or 0 if standard output is not a terminal
 	Args    []string
 	Environ []string
 }
@@ -95,7 +93,7 @@ func (r Request) message() []byte {
 	return message(strings.Join(slices.Concat([]string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args))}, r.Args, r.Environ), "\x00"))
 }
 
-// message returns a message of package mux: a four-byte length, and the text.
+// message encodes text in the format of package mux: a four-byte length followed by the text.
 func message(text string) []byte {
 	n := len(text)
 	return append([]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, text...)
@@ -121,7 +119,7 @@ var ErrRequest = errors.New("malformed request")
 
 // Getenv returns a variable from the environment of the program fleet.
 func (r *Request) Getenv(name string) string {
-	for _, kv := range slices.Backward(r.Environ) { // if a variable is set twice, the last value counts
+	for _, kv := range slices.Backward(r.Environ) { // if a variable is set twice, the last value wins
 		if k, v, ok := strings.Cut(kv, "="); ok && k == name {
 			return v
 		}

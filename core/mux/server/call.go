@@ -27,7 +27,7 @@ const (
 	maxEarly = 32 << 10
 	// maxCollected limits how much output is collected before it is written to the pipe, in bytes.
 	maxCollected = 256 << 10
-	// frameRoom is the room for a frame in front of the collected output.
+	// frameRoom is the space reserved for a frame header in front of the collected output.
 	frameRoom = 9
 )
 
@@ -48,10 +48,10 @@ type Call struct {
 	early  []byte // frames from before Begin
 	ctx    context.Context
 	stream bool  // see Stream
-	failed error // the error of the client, which cannot write the output
+	failed error // set when the client reports that it cannot write the output
 	fail   context.CancelCauseFunc
 	kind   byte   // the kind of the collected output
-	frame  []byte // room for a frame, and the collected output
+	frame  []byte // space for a frame header, followed by the collected output
 }
 
 // call runs the command of one client. If it returns before Call.Begin, the client runs the command
@@ -100,7 +100,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 }
 
 // runGuarded calls Config.Run. If Run panics, runGuarded returns ok=false. A panic therefore ends only this
-// command in fleet-host, and fleet-front runs or continues it.
+// command in fleet-host, and fleet-front takes the command over.
 func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		if !ok {
@@ -141,12 +141,13 @@ func (c *Call) read() {
 	}
 }
 
-// unwritten ends the context that Begin has returned, because the client cannot write the output.
+// unwritten records that the client cannot write the output, and cancels the context that Begin
+// returned.
 func (c *Call) unwritten(no syscall.Errno) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.fail != nil && c.failed == nil {
-		c.failed = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error of a process that writes to standard output itself
+		c.failed = &fs.PathError{Op: "write", Path: os.Stdout.Name(), Err: no} // the error that a direct write to standard output would return
 		c.fail(fmt.Errorf("%w: %w", agentclient.ErrOutput, no))
 	}
 }
@@ -158,10 +159,10 @@ func (c *Call) Begun() bool {
 	return c.begun
 }
 
-// Begin waits until the client is ready, and then tells it that the session starts. input says
+// Begin waits until the client is ready, and then tells it that the session starts. "input" says
 // whether the command reads standard input. If Begin returns an error, the command must not start
-// anything. Otherwise it returns the ID for the session, and a context for it. If the client cannot
-// write the output, that context ends, and its cause is an agentclient.ErrOutput.
+// anything. Otherwise it returns the session's ID and context. If the client cannot write the output,
+// that context ends, and its cause is an agentclient.ErrOutput.
 func (c *Call) Begin(ctx context.Context, input bool) (session string, within context.Context, err error) {
 	select {
 	case <-c.ready:
@@ -192,8 +193,8 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, within co
 	return c.Session, within, err
 }
 
-// Stream allows more than maxEarly bytes of output before Begin: the writer then calls Begin
-// itself. Without Stream, such a write fails.
+// Stream makes the writer call Begin itself once the early output exceeds maxEarly bytes. Without
+// Stream, that write fails.
 func (c *Call) Stream() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -226,9 +227,8 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 	return &ownStream{far, sync.OnceFunc(leave)}, m, nil
 }
 
-// Connected reports whether this process has an SSH connection to an alias of the SSH
-// configuration. If it has none, the client runs the command itself, so this process does not need
-// to resolve the alias.
+// Connected reports whether this process has an SSH connection to the given ssh_config host alias. If
+// it has none, the client runs the command itself, so this process does not need to resolve the alias.
 func (c *Call) Connected(alias string) bool {
 	c.server.mu.Lock()
 	conns := c.server.list()
@@ -267,7 +267,7 @@ func (c *Call) Gap(n int64) {
 // quick.Notice. After Begin, output is collected until Flush is called or maxCollected is reached,
 // but a notice is written at once. Before Begin, the writer keeps up to maxEarly bytes. If the
 // command ends without Begin, they are dropped, because fleet-front runs the command again and
-// prints the same.
+// prints the same output.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
 type writer struct {
@@ -310,7 +310,7 @@ func (w writer) Write(p []byte) (int, error) {
 
 // put adds p to the collected output. The caller holds c.mu.
 func (c *Call) put(kind byte, p []byte) error {
-	if c.failed != nil && kind != quick.Notice { // a notice is still sent, because it can be the message about this error
+	if c.failed != nil && kind != quick.Notice { // notices still go through, since one may report this very error
 		return c.failed
 	}
 	for len(p) > 0 {

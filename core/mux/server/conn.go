@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// dialTimeout is the time limit for a dial. This includes all hops and the time until a person
-// touches a security key.
+// dialTimeout is the time limit for a dial. This includes all hops and the wait for a person to touch a
+// security key.
 const dialTimeout = 3 * time.Minute
 
 // sharedConn is the connection for one route. If the connection is lost, the next client dials it again.
@@ -33,7 +33,7 @@ type sharedConn struct {
 	dead    <-chan struct{}
 	trust   string // the mark that Config.Trusted returned last
 	attempt *attempt
-	awaited <-chan struct{} // the arrival that expectAnswer waits for
+	awaited <-chan struct{} // the channel on which expectAnswer waits for incoming data
 	output  *dialOutput     // stderr of the programs that made conn; the next dial forwards the unsent part
 	failed  error           // why the connection is down, for mux.OpStatus
 	since   time.Time       // when the connection entered its current state
@@ -53,12 +53,12 @@ type attempt struct {
 	err     error
 	waiting int
 	cancel  context.CancelFunc
-	dropped string // why the dial was canceled while clients were waiting; empty: it was not
+	dropped string // the reason, if drop canceled the dial
 	output  *dialOutput
 }
 
-// sharedConn returns the shared connection for the route of a Hello, and increases its number of clients by one. If
-// there is none, it creates one.
+// sharedConn returns the shared connection for the route in h, creating it if necessary, and registers
+// the caller as one of its clients.
 func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,7 +181,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			// A login can take minutes, and the person can remove the pin meanwhile.
 			var ok bool
 			if mark, ok = s.trusted(conn, route, ""); !ok {
-				err = fault.New(fault.HostKey, "host_key_changed", "the pinned host key of %s has changed during the login", w.host)
+				err = fault.New(fault.HostKey, "host_key_changed", "the pinned host key of %s changed during the login", w.host)
 				s.wg.Go(func() { conn.Close() })
 			}
 		}
@@ -219,8 +219,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 }
 
 // discard closes the connection and its agents in the background. It closes the
-// connection first, because closing a stream of a lost connection can take long. The
-// caller holds w.mu.
+// connection first, because closing a stream on a lost connection can be slow. The caller holds w.mu.
 func (w *sharedConn) discard() {
 	conn, agents := w.conn, w.agents
 	if conn == nil && len(agents) == 0 {
@@ -240,7 +239,7 @@ func (w *sharedConn) discard() {
 	})
 }
 
-// drop closes the connection. If why is not empty, mux.OpStatus shows it as the reason.
+// drop closes the connection. If "why" is not empty, mux.OpStatus shows it as the reason.
 func (w *sharedConn) drop(why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,7 +15,7 @@ const maxDialOutput = 32 << 10
 type dialOutput struct {
 	mu     sync.Mutex
 	text   []byte
-	gone   int64 // how many bytes before text were dropped
+	gone   int64 // number of bytes dropped from the front of "text"
 	dialed int64 // the offset of the first output after a successful dial
 	more   chan struct{}
 }
@@ -28,8 +28,7 @@ func (s *dialOutput) markDialed() {
 	s.dialed = s.gone + int64(len(s.text))
 }
 
-// afterDial returns the output that was written after the call of markDialed(). No client has received
-// it.
+// afterDial returns the output that was written after markDialed was called. No client has received it.
 func (s *dialOutput) afterDial() []byte {
 	text, _, _ := s.after(s.dialed)
 	return text
@@ -49,8 +48,8 @@ func (s *dialOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// after returns the output from the given offset to its current end, the offset of this end, and a
-// channel that is closed when there is more output.
+// after returns the output since the given offset, the offset for the next call, and a channel that is
+// closed when there is more output.
 func (s *dialOutput) after(at int64) (text []byte, next int64, more <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,7 @@ const (
 	// minSleep is the threshold for detecting a suspend. If the wall clock gains more than minSleep on the
 	// monotonic clock between two checks, this computer has slept.
 	minSleep = 10 * time.Second
-	// aliveTimeout is the time limit for the answer when the server tests a connection after a sleep.
+	// aliveTimeout is how long a connection has to respond when it is tested after a suspend.
 	aliveTimeout = 10 * time.Second
 )
 
@@ -58,7 +58,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	if unused {
 		s.mu.Lock()
 		w.mu.Lock()
-		unused = w.clients == 0 && w.busy == 0 // check again, because a client can have connected meanwhile
+		unused = w.clients == 0 && w.busy == 0 // check again, because a client may have connected meanwhile
 		if unused {
 			delete(s.conns, w.key)
 		}
@@ -87,8 +87,8 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	}
 }
 
-// clocks detects a sleep of this computer by comparing two clocks. The wall clock
-// advances during a sleep, and the monotonic clock does not.
+// clocks detects that this computer has slept by comparing two clocks. The wall clock advances during a
+// sleep, and the monotonic clock does not.
 type clocks struct {
 	wall       func() time.Time
 	last, mono time.Time

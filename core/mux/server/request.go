@@ -23,7 +23,7 @@ import (
 // requester is one client of the server, together with its request.
 type requester struct {
 	server *Server
-	conn   net.Conn  // the client's connection; nil: a command that this process runs makes the request (see Call.Do)
+	conn   net.Conn  // the client's connection, or nil for an in-process request (see Call.Do)
 	call   *Call     // the command that makes the request if conn is nil
 	given  mux.Route // returns the client's route; only used if conn is nil
 	hello  mux.Hello
@@ -40,14 +40,14 @@ func (a *requester) answer(m mux.Answer) error {
 	return a.write(m)
 }
 
-// write sends a message, which must not take longer than messageTimeout. The caller holds a.mu.
+// write sends a message within messageTimeout. The caller holds a.mu.
 func (a *requester) write(m mux.Answer) error {
 	a.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	defer a.conn.SetWriteDeadline(time.Time{})
 	return mux.WriteMessage(a.conn, m)
 }
 
-// note sends a message for -v, if the client wants it and still waits.
+// note sends a message for -v, if the client wants it and is still waiting.
 func (a *requester) note(format string, args ...any) {
 	if a.conn == nil {
 		return
@@ -269,7 +269,7 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	}
 	var st wire.AgentStatus
 	if err := json.Unmarshal(r.Stdout, &st); err != nil {
-		return nil, fmt.Errorf("cannot read the answer of agentd %s: %w", h.Verb, err)
+		return nil, fmt.Errorf("cannot read the output of agentd %s: %w", h.Verb, err)
 	}
 	return &st, nil
 }

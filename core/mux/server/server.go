@@ -40,8 +40,8 @@ import (
 // Config has the functions and settings of a Server.
 type Config struct {
 	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v.
-	// The standard error of programs that make the connection goes to output. People see it even
-	// without -v.
+	// The standard error of programs that make the connection is written to "output", which the person
+	// sees even without -v.
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
 	// Trusted reports whether the pins still match the connection. It also returns a mark that
 	// identifies the current state of the pins. The server passes this mark to the next call, which is
@@ -49,8 +49,8 @@ type Config struct {
 	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
 	// Run runs a command for the program fleet and returns its exit code. It can be nil.
 	Run func(ctx context.Context, c *Call) (exit int)
-	// Upkeep runs in the background after the first match of a machine on a new
-	// connection. It installs automatic updates. It can be nil.
+	// Upkeep runs in the background after the first three-way match of a machine on a new connection. It
+	// installs automatic updates. It can be nil.
 	Upkeep func(ctx context.Context, m Upkept)
 	// Matched is called in the background after every successful three-way match. It can be nil.
 	Matched func(h mux.Hello, id wire.Identity)
@@ -60,7 +60,7 @@ type Config struct {
 	Build  mux.Build
 	Status wire.Mux // the server's own fields in the answer to mux.OpStatus
 	// Idle is how long an unused connection stays open, and how long an unused server
-	// keeps running. 0: forever.
+	// keeps running. Zero means forever.
 	Idle time.Duration
 	// Retire removes the server's socket, so that no new client can connect. It returns false if it
 	// cannot remove the socket now, for example because a client is starting a server there. It can
@@ -74,7 +74,7 @@ type Config struct {
 const (
 	// messageTimeout is the time limit for sending or receiving one message.
 	messageTimeout = 10 * time.Second
-	// acceptAgain is how long the server waits after an error of Accept before it calls Accept again.
+	// acceptAgain is the delay before the server retries a failed Accept.
 	acceptAgain = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
@@ -92,7 +92,7 @@ type Server struct {
 	conns         map[string]*sharedConn
 	clients       int
 	lastUsed      time.Time
-	copies        int // the number of copies that are running, started with OpCopy
+	copies        int // number of running OpCopy requests
 	retired       bool
 	stop          context.CancelFunc
 	closeListener func() error
@@ -168,15 +168,15 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return err
 }
 
-// endWait is how long Serve waits until all connections are closed. Closing a connection can take
-// long if its host is unreachable.
+// endWait is how long Serve waits until all connections are closed. Closing a connection can be slow if
+// its host is unreachable.
 const endWait = 10 * time.Second
 
 // end waits for the server's goroutines, but not longer than endWait. Goroutines that still run
 // after that end with the process.
 func (s *Server) end() {
 	over := make(chan struct{})
-	go func() { // if a goroutine of the server never ends, this one waits for it until the process ends
+	go func() { // leaks until the process exits if one of the server's goroutines is stuck
 		s.wg.Wait()
 		close(over)
 	}()
@@ -253,7 +253,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		return
 	}
 	c.SetDeadline(time.Time{})
-	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun does not replace this server: a newer fleet is declined and starts fleet-front, which replaces the server if necessary
+	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun from a newer fleet is only declined; fleet-front then replaces this server
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}

@@ -14,7 +14,7 @@ const maxWaiting = 4
 type signals struct {
 	mu      sync.Mutex
 	to      map[chan<- os.Signal][]os.Signal
-	waiting []os.Signal // signals before the first Notify
+	waiting []os.Signal // signals received before the first Notify
 	hung    bool        // the client is gone, so later calls of Notify send SIGHUP at once
 }
 

@@ -12,11 +12,10 @@ import (
 const (
 	// maxSpares is how many spare streams are kept for each agent.
 	maxSpares = 2
-	// spareAge is the age at which the server closes a spare stream. The agent would close a stream
-	// without a request a little later.
+	// spareAge is the age at which the server closes a spare stream. It is slightly shorter than the
+	// agent's own timeout for unused streams.
 	spareAge = 90 * time.Second
-	// sparesFor is how long after the last use of an agent the server still opens new spare streams
-	// to it.
+	// sparesFor is how long the server keeps opening spare streams after an agent was last used.
 	sparesFor = 10 * time.Minute
 )
 
@@ -132,7 +131,7 @@ func (p *spares) wanted() int {
 	return n
 }
 
-// put adds a new spare stream. If the stream could not be opened, err is the error.
+// put records the result of opening a spare stream, and keeps the stream if err is nil.
 func (p *spares) put(far net.Conn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -28,7 +28,7 @@ const (
 func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 	arrival := conn.NextArrival()
 	if w.awaited == arrival {
-		return // an earlier command waits for the same arrival
+		return // an earlier command is already watching this connection
 	}
 	w.awaited = arrival
 	silentFor := func(d time.Duration) bool {

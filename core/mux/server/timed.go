@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// timed adds deadlines to a stream without them, such as one of x/crypto/ssh. If a read or
-// write is still running at its deadline, timed closes the stream. That is enough here, because
+// timed adds deadlines to a stream that does not support them, such as an x/crypto/ssh channel. If a
+// read or write is still running at its deadline, timed closes the stream. That is enough here, because
 // the callers close a stream after a timeout anyway.
 type timed struct {
 	net.Conn
@@ -57,18 +57,18 @@ func (t *timed) Close() error {
 	return t.Conn.Close()
 }
 
-// limit is the deadline of the reads or of the writes. Callers set a later deadline before each
-// read. It would be slow to reset the timer each time, so set() leaves it running. When the timer
-// fires before the current deadline, expire() starts it again.
+// limit is a read deadline or a write deadline. Callers set a later deadline before each read. It would
+// be slow to reset the timer each time, so set() leaves it running. When the timer fires before the
+// current deadline, expire() starts it again.
 type limit struct {
 	end func()
 
 	mu    sync.Mutex
-	at    time.Time // zero: there is no deadline
+	at    time.Time // zero if there is no deadline
 	busy  int       // how many reads or writes are running
 	over  bool
 	timer *time.Timer
-	due   time.Time // when the timer fires; zero: it is not running
+	due   time.Time // when the timer fires, or zero if it is stopped
 }
 
 func (l *limit) set(at time.Time) {
@@ -104,7 +104,7 @@ func (l *limit) expire() {
 		return
 	}
 	l.over = true
-	go l.end() // in the background, because closing can take long if the host is gone
+	go l.end() // in the background, because closing can be slow if the host is gone
 }
 
 func (l *limit) within(do func() (int, error)) (int, error) {

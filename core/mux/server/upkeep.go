@@ -18,15 +18,15 @@ type Upkept struct {
 	Runs  string // the version of the agent
 	// Status returns the status of the agent.
 	Status func(ctx context.Context) (*wire.AgentStatus, error)
-	// Say stores the state of the machine's update for mux.OpStatus. words is a message that the next
-	// client shows to the person. It can be empty.
+	// Say stores the state of the machine's update for mux.OpStatus. If "words" is not empty, the next
+	// client shows it to the person.
 	Say func(u wire.MuxUpdate, words string)
 	// Busy keeps the connection and the server running until done() is called.
 	Busy func() (done func())
 }
 
-// upkeep starts Config.Upkeep in the background, once per connection. Serve waits until it has
-// ended. The caller holds g.mu.
+// upkeep starts Config.Upkeep in the background, once per connection. Serve waits for it to finish. The
+// caller holds g.mu.
 func (g *agent) upkeep(runs string) {
 	s := g.server
 	if s.Upkeep == nil || g.attended {
@@ -80,8 +80,8 @@ func (g *agent) announce(u wire.MuxUpdate, words string) {
 	}
 }
 
-// told returns the warning together with the pending news. It then clears the news, so that only
-// one client gets them. The caller holds g.mu.
+// told appends the pending message in g.news to the warning. It clears g.news, so that only one client
+// gets the message. The caller holds g.mu.
 func (g *agent) told(warning string) string {
 	news := g.news
 	g.news = ""

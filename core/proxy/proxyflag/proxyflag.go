@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// With appends the flags for Read.
+// With appends the proxy flags, which Read parses.
 func With(flags []ufcli.Flag) []ufcli.Flag {
 	return append(flags,
 		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy; off for none, or login for HTTPS_PROXY of the account's login"},
@@ -29,7 +29,7 @@ func Force() ufcli.Flag {
 	return &ufcli.BoolFlag{Name: "force", Usage: "store the setting even if the plane does not answer"}
 }
 
-// Read returns the choice in the flags. If required is set, a missing choice is an error.
+// Read returns the choice that the flags specify. If "required" is true, a missing choice is an error.
 func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 	text, inFile := c.String("proxy"), c.IsSet("proxy-file")
 	switch {
@@ -52,7 +52,7 @@ func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 	if c.IsSet("no-proxy") {
 		choice.NoProxy = new(c.String("no-proxy"))
 	}
-	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login pass as host names
+	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login are accepted too, because they parse as host names
 		return choice, fault.Usagef("%s", err)
 	}
 	return choice, nil

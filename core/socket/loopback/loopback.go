@@ -75,8 +75,8 @@ type Strangers struct {
 	at    map[*Conn]*list.Element
 }
 
-// Guard returns the connection as a Conn, and remembers it until it is admitted or closed. If it
-// remembers too many, it closes the oldest one.
+// Guard wraps c in a Conn and tracks it until it is admitted or closed. If too many connections are
+// being tracked, Guard closes the oldest.
 func (s *Strangers) Guard(c Stream) *Conn {
 	g := &Conn{Stream: c, strangers: s}
 	s.mu.Lock()
