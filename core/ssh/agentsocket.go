@@ -34,15 +34,15 @@ type AgentSocket struct {
 	bridge bool // every stream needs a bridge, for example because the server refuses channels to agentd's sockets
 }
 
-// NewAgentSocket returns an AgentSocket for the installation in the directories d. The hints of
-// errors contain the name of the machine, unless it is empty.
+// NewAgentSocket returns an AgentSocket for the installation that d describes. machine is the name to use in
+// error hints, and can be empty.
 func NewAgentSocket(c *Conn, d place.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
 	// In /tmp, another account can create the directory while agentd is not running. The SSH server
 	// does not check who serves a socket, but the bridge does.
 	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, bridge: strings.HasPrefix(d.Runtime, place.SharedRuntime)}
 }
 
-// agentDialTimeout limits the opening of one stream.
+// agentDialTimeout is the time limit for opening one stream.
 const agentDialTimeout = 20 * time.Second
 
 // Dial opens a stream to the agent's API socket.
@@ -74,7 +74,7 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		if err := a.checkSocket(ctx, socket); err != nil {
 			return nil, err
 		}
-		// Try again, because agentd has possibly created the socket in the meantime.
+		// Try again, because agentd may have created the socket in the meantime.
 		if conn, err = a.conn.DialUnix(ctx, at); err == nil {
 			return conn, nil
 		}
@@ -85,8 +85,8 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		case why == RefusedMissing:
 			return nil, a.down()
 		case why == RefusedExhausted:
-			// Use a bridge for this stream only. When another channel has been closed, the server
-			// can open a channel for the next stream.
+			// Use a bridge for this stream only, because the server may have a free channel again by the time
+			// the next stream is opened.
 			a.notef("the SSH server does not open another channel on this connection (%s), using a bridge program on the machine", refused.Message)
 		default:
 			a.notef("the SSH server refuses channels to UNIX sockets (%s: %s), using a bridge program on the machine", why, refused.Message)
@@ -98,10 +98,9 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	return a.dialBridge(ctx, socket)
 }
 
-// socketScript checks the agent's socket $2. Its exit status is 0 if the socket exists. It refuses
-// a directory of another account in /tmp, because the bridge program of an older agentd does not.
-// The script reports a latch only if no agent serves the socket. That is the case if the socket is
-// missing, or if the server has refused a channel to it ($4 is "refused").
+// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory in /tmp
+// that another account owns, because older bridge programs do not check the owner. It reports a latch only if
+// the socket is missing, or if the server has refused a channel to the socket ($4 is "refused").
 const socketScript = `(
 d=${2%/*}
 case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; esac
@@ -180,8 +179,8 @@ func (a *AgentSocket) socketError(status int) error {
 	}
 }
 
-// AgentStopped returns the error for an agent that a person stopped. The hint contains the name of
-// the machine, unless it is empty.
+// AgentStopped returns the error for an agent that a person stopped. machine is the name to use in the hint,
+// and can be empty.
 func AgentStopped(c *Conn, machine string) error {
 	return fault.New(fault.Refused, "stopped", "the agent at %s was stopped by a person", c.Config).WithHint("%s", startHint(machine))
 }

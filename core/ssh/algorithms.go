@@ -14,11 +14,10 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// setAlgorithms sets the key exchanges, ciphers and MACs of an SSH client. If the person configured
-// a list, it offers this list without the algorithms that fleet does not support. The order stays
-// the same, and weak algorithms stay in the list. Otherwise it offers every algorithm that is not
-// weak. Some servers allow only key exchanges with large Diffie-Hellman groups, and others only
-// those with elliptic curves.
+// setAlgorithms sets the key exchanges, ciphers and MACs that an SSH client offers. A configured list is used
+// in its own order, including weak algorithms; only unsupported ones are dropped. Without a configured list,
+// the client offers all strong algorithms, because some servers allow only large Diffie-Hellman groups and
+// others only elliptic curves.
 func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 	good, weak := ssh.SupportedAlgorithms(), ssh.InsecureAlgorithms()
 	for _, l := range []struct {
@@ -44,7 +43,7 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 	return nil
 }
 
-// choose removes the algorithms that fleet does not support from a configured list.
+// choose returns the configured algorithms that fleet supports, or an error if there are none.
 func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]string, error) {
 	var out []string
 	for _, a := range asked {

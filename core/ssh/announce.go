@@ -15,9 +15,8 @@ const hostKeysRequest = "hostkeys-00@openssh.com"
 // maxAnnounced is the maximum number of keys that fleet reads from a hostKeysRequest.
 const maxAnnounced = 64
 
-// noteHostKeys forwards the server's global requests. Under -v, it also reports the
-// server's other host keys, besides the one that the server presented. It does not pin
-// them, because only a person can confirm a key (R2).
+// noteHostKeys forwards the server's global requests. If the server announces additional host keys, they are
+// shown under -v. They are not pinned, because only a person can confirm a key (R2).
 func (c *Conn) noteHostKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 	out := make(chan *ssh.Request)
 	go func() { // this goroutine ends with the connection, because x/crypto/ssh then closes the channel

@@ -24,7 +24,7 @@ import (
 // by default, so the configured keys come first.
 const maxKeys = 12
 
-// agentTimeout limits connecting to the ssh-agent.
+// agentTimeout is the time limit for connecting to the ssh-agent.
 const agentTimeout = 5 * time.Second
 
 // auth finds the keys for logins to one destination.
@@ -150,12 +150,11 @@ func (a *auth) held() ([]ssh.Signer, error) {
 	return a.agent.Signers()
 }
 
-// maxKeyFile is the largest file with a key or a certificate, in bytes.
+// maxKeyFile is the maximum size of a key or certificate file, in bytes.
 const maxKeyFile = 1 << 20
 
-// file returns the signer for an identity file. If the ssh-agent holds the key, the ssh-agent
-// signs. Otherwise the key in the file signs. If the file contains only a public key, it selects
-// that key in the ssh-agent.
+// file returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
+// file itself. A file that contains only a public key works if the ssh-agent holds the private key.
 func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 	pub := readPublic(path)
 	if pub != nil {
@@ -239,9 +238,8 @@ func pick(held []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
 	return nil
 }
 
-// withCertificates returns the keys, and before them a signer for each certificate that belongs
-// to one of the keys. Certificates come from CertificateFile, or from FILE-cert.pub if none is
-// configured.
+// withCertificates prepends a signer for each certificate that matches one of the keys. Certificates are read
+// from CertificateFile or, if that option is not set, from FILE-cert.pub.
 func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
 	files := a.config.CertificateFiles
 	if len(files) == 0 {

@@ -27,8 +27,8 @@ func (c *Conn) dialUnix(ctx context.Context, path string) (net.Conn, error) {
 	return conn, err
 }
 
-// TryUnix opens a channel to a UNIX socket, sends nothing and closes it. It can be called before
-// the host key is confirmed.
+// TryUnix opens a channel to a UNIX socket and closes it without sending anything. TryUnix can be called
+// before the host key is confirmed.
 func (c *Conn) TryUnix(ctx context.Context, path string) error {
 	conn, err := c.dialUnix(ctx, path)
 	if err != nil {
@@ -47,7 +47,7 @@ const (
 	RefusedExhausted Refusal = "exhausted" // the server cannot open another channel on this connection
 )
 
-// maxSocketPath is the maximum length of a socket path, by uname -s (unix(7)).
+// maxSocketPath maps the output of uname -s to the maximum length of a socket path (unix(7)).
 var maxSocketPath = map[string]int{"Linux": 107, "Darwin": 103}
 
 // WhyRefused finds out why the server refused a channel. OpenSSH answers "connect
@@ -86,9 +86,8 @@ fi`})
 	case refused.Reason == ssh.ResourceShortage || c.channels.Load() > 0:
 		return RefusedExhausted, nil
 	}
-	// Try to start another program. If the program does not start, the server lacks resources. If
-	// the server refuses the session itself, this proves nothing, because some servers allow only
-	// one session, and that one can be open already.
+	// Try to start another program. If it fails to start, the server is short of resources. A refused session
+	// proves nothing, though: the server may allow only one session, which may already be open.
 	sh, err := c.openShell(ctx)
 	if err == nil {
 		c.putShell(sh)

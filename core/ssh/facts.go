@@ -35,23 +35,22 @@ type Facts struct {
 	Tools       map[string]bool
 	GitVer      string
 	NoHome      bool // the home directory does not exist
-	// Base is the data home, or the nearest directory above it that exists. The fields
-	// below describe its file system.
+	// Base is DataHome or, if that is missing, its nearest existing ancestor. The next four fields describe
+	// the file system that contains Base.
 	Base     string
 	NoExec   bool  // programs in Base cannot run
 	ReadOnly bool  // the account cannot write to Base
 	FreeKiB  int64 // -1 if unknown
 	Inodes   int64 // free inodes; -1 if unknown
 
-	// ClockOffset is the host's clock minus the local clock. Its error is up to
-	// RoundTrip.
+	// ClockOffset is the host's clock minus the local clock. It is accurate to within RoundTrip.
 	ClockOffset time.Duration
 	RoundTrip   time.Duration
 }
 
-// factsScript only reads. It prints one key=value per line. On a small host, starting a process
-// takes ten milliseconds, so the script uses shell builtins where it can. Its arguments request
-// the slower checks.
+// factsScript prints one key=value per line and changes nothing on the host. It prefers shell builtins,
+// because starting a process takes ten milliseconds on a small host. Slow checks run only if the arguments
+// name them.
 const factsScript = `
 LC_ALL=C; export LC_ALL
 say() { printf '%s=%s\n' "$1" "$2"; }
@@ -116,7 +115,7 @@ true
 type Ask string
 
 const (
-	AskSudo Ask = "sudo" // does sudo work without a password? The host logs this check.
+	AskSudo Ask = "sudo" // checks whether sudo works without a password; the host logs the attempt
 	AskGit  Ask = "git"  // asks for the version of git
 )
 
@@ -231,8 +230,8 @@ func parseID(s string) (uid int, name string) {
 	return n, name
 }
 
-// available returns the fourth column of a line of `df -P`, in KiB or inodes. The device name can
-// contain spaces, so the column is found by the percentage after it.
+// available returns the free KiB or inodes from a line of `df -P`. The device name can contain spaces, so it
+// takes the column before the percentage instead of counting columns.
 func available(line string) int64 {
 	w := strings.Fields(line)
 	for i := 3; i < len(w); i++ {

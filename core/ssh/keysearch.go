@@ -15,27 +15,27 @@ import (
 // several types but presents one per connection, and a fingerprint does not show its type. After a
 // mismatch, fleet therefore connects again and asks for the remaining types.
 //
-// The invariant (R2): fleet logs in to a server only after the server has signed a key exchange with
-// the key of the fingerprint. If the server has a pin, the connection of the login uses the pinned
-// key, and the pin stays. Each new connection rules out a type or finds a key, so a search ends.
+// The invariant (R2): fleet logs in only after the server has signed a key exchange with a key that matches
+// the fingerprint. If the server already has a pin, the login uses the pinned key, and the pin is left
+// unchanged. The search terminates because each connection either rules out a key type or finds the key.
 type keySearch struct {
 	given []hostkey.Fingerprint
 
 	mu        sync.Mutex
 	servers   map[hostkey.Place]searched
-	again     bool           // the last connection was refused, but another one can succeed
-	searching *hostkey.Place // the server that has presented only keys that do not match, or nil
+	again     bool           // fleet rejected the last connection, but another attempt may succeed
+	searching *hostkey.Place // the server whose keys have all failed to match so far, or nil
 }
 
 type searched struct {
 	tried  []string // the algorithms of the keys that did not match
 	found  bool
-	usePin bool // the key was found, and another key of the server is pinned
+	usePin bool // a key matched, but a different key is pinned for the server
 }
 
 // dial calls connect() until the search has ended.
 func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*Conn, error) {
-	var first error // the first mismatch of the server whose key is not found yet
+	var first error // the first mismatch at the server that is being searched
 	var at *hostkey.Place
 	for {
 		conn, err := connect()
@@ -58,8 +58,8 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 	}
 }
 
-// ruledOut returns the host key algorithms that fleet must not offer to a server. If there are any,
-// fleet offers all others, even if the server has a pin.
+// ruledOut returns the host key algorithms that have already been tried without a match. If the result is not
+// empty, fleet offers all remaining algorithms, even to a server with a pin.
 func (s *keySearch) ruledOut(place hostkey.Place, pinned bool) []string {
 	if s == nil {
 		return nil
@@ -72,7 +72,7 @@ func (s *keySearch) ruledOut(place hostkey.Place, pinned bool) []string {
 	return nil
 }
 
-// check returns an error if fleet must not log in over the connection that has this key.
+// check returns an error if fleet must not log in on a connection that uses this host key.
 func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	if s == nil {
 		return nil
@@ -99,14 +99,13 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	return err
 }
 
-// jumpReports calls Connector.JumpKey once for each jump host, although a search passes the jump
-// hosts several times.
+// jumpReports calls Connector.JumpKey only once per jump host, even if a search connects several times.
 type jumpReports struct {
 	report func(seen hostkey.SeenKey, by string, err error)
 
 	mu       sync.Mutex
 	accepted []hostkey.Place
-	refused  *hostkey.SeenKey // the first key of the jump host that is not accepted yet
+	refused  *hostkey.SeenKey // the first key that was refused at the current jump host
 }
 
 func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
@@ -121,7 +120,7 @@ func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
 	}
 }
 
-// end reports the jump host at which the search has failed with err, if there is one.
+// end reports err for the jump host whose key was refused, if any.
 func (j *jumpReports) end(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// LoginToken returns an API token whose sessions get the variables, the umask and the limits of this
-// SSH login. The token is empty if agentd is too old for that.
+// LoginToken returns an API token. Sessions started with it inherit the environment, umask and resource
+// limits of this SSH login. The token is empty if agentd is too old to support this.
 func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	r, err := a.conn.Run(ctx, Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2

@@ -15,11 +15,10 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// Peer makes the decisions about one SSH server: which host key algorithms to offer, whether to
-// accept the host key, and which keys to log in with. A Conn has a Peer for its target. A transport
-// that goes through jump hosts uses one Peer per jump host. Confirm pins the key from the last
-// CheckKey, so CheckKey must be called first. Only HostKeyAlgorithms, Keys and Close can run while
-// another method runs, because a transport plugin can cause these calls at any time.
+// Peer makes the decisions about one SSH server: which host key algorithms to offer, whether to accept the
+// host key, and which keys to log in with. The target and each jump host have their own Peer. Call CheckKey
+// before Confirm, which pins the key that was checked last. HostKeyAlgorithms, Keys and Close are safe for
+// concurrent use, because a transport plugin can trigger them at any time. The other methods are not.
 type Peer struct {
 	Config   *sshconfig.Config
 	Place    hostkey.Place
@@ -146,8 +145,8 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 	return nil
 }
 
-// pinAgain returns the hint for a host whose pinned key was replaced. If a certificate confirmed
-// the old key, the hint offers to accept the new key because of its certificate too, as ssh does.
+// pinAgain returns the hint for a host whose key has changed. If the old key was confirmed by a certificate,
+// the hint suggests confirming the new key the same way.
 func (p *Peer) pinAgain() string {
 	k := p.SeenKey()
 	if slices.ContainsFunc(p.pins, func(pin hostkey.Pin) bool { return pin.By == hostkey.ByCertAuthority }) {
@@ -187,8 +186,8 @@ func (p *Peer) Confirm(ctx context.Context, by string) error {
 	return p.store.Set(ctx, p.Place, hostkey.Plain(p.Key), by)
 }
 
-// namesOf returns the names that a person can use for a host in HOP=SHA256:…: the alias, the name
-// of its host key, its address, and these with brackets, port and user as in a ProxyJump.
+// namesOf returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
+// address, optionally with brackets, port and user as in a ProxyJump.
 func namesOf(c *sshconfig.Config) []string {
 	names := []string{c.Alias, c.HostKeyName(), c.HostName}
 	port := strconv.Itoa(c.Port)
@@ -208,8 +207,8 @@ func namesOf(c *sshconfig.Config) []string {
 // the person has changed the command, and fleet still reports a changed host key.
 const viaCommand = "ProxyCommand"
 
-// PlacesOf returns the place of each host in a chain, for its pins. The nearest jump host comes
-// first, and the target last. A place has the host's name and the names of the hosts before it.
+// PlacesOf returns the Place under which each host in a chain is pinned. The nearest jump host comes first,
+// and the target last.
 func PlacesOf(c *sshconfig.Chain) []hostkey.Place {
 	var places []hostkey.Place
 	var before []string

@@ -27,7 +27,7 @@ type Remote struct {
 	Notice  func(message string)     // receives the messages of Progress; can be nil
 }
 
-// NewRemote returns the machine on which conn runs scripts.
+// NewRemote returns a Remote that runs its scripts through conn.
 func NewRemote(conn Runner, facts *Facts) *Remote {
 	return &Remote{conn: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
 }

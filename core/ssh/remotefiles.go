@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Script runs a script of the installer with the account's rights.
+// Script runs an installer script as the logged-in account.
 func (h *Remote) Script(ctx context.Context, s Script) (*Result, error) {
 	return h.conn.Run(ctx, s)
 }
 
-// RunOK runs a script of the installer, as root if root is set, and returns its standard
-// output. A nonzero exit status is an error.
+// RunOK runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
+// is an error.
 func (h *Remote) RunOK(ctx context.Context, root bool, s Script) (out []byte, err error) {
 	if root {
 		if s, err = h.asRoot(s); err != nil {
@@ -25,12 +25,11 @@ func (h *Remote) RunOK(ctx context.Context, root bool, s Script) (out []byte, er
 	return outputOf(h.conn.Run(ctx, s))
 }
 
-// swept is the exit status of the script in WriteFile if its temporary file
-// disappeared.
+// swept is the exit status of the "replace" script when its temporary file has disappeared.
 const swept = 93
 
-// replace is the script of WriteFile. Its arguments are the path, the mode and the umask for missing
-// directories.
+// replace is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
+// creating missing directories.
 const replace = `
 set -e
 umask "$3"
@@ -46,11 +45,9 @@ sync "$t" 2>/dev/null || sync
 mv -f "$t" "$1"
 echo changed`
 
-// WriteFile replaces a file atomically: it writes a temporary file next to it, syncs it and renames
-// it. It creates missing directories. If root is true, the file belongs to the root account. If the
-// file already had this content, changed is false. When agentd starts, it removes all temporary
-// files, even the one that WriteFile is writing at that moment. WriteFile therefore tries up to
-// three times.
+// WriteFile atomically replaces a file, optionally as root, and reports whether the content changed. It
+// creates missing directories, then writes, syncs and renames a temporary file. It tries up to three times,
+// because agentd removes all temporary files when it starts, including ones still being written.
 func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
 	if len(content) > maxInput || len(content) == 0 {
 		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have 1 to %d", p, len(content), maxInput)
@@ -80,7 +77,7 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 	return strings.TrimSpace(string(r.Stdout)) == "changed", nil
 }
 
-// Remove removes files. A missing file is no error.
+// Remove removes files and ignores those that are missing.
 func (h *Remote) Remove(ctx context.Context, root bool, paths ...string) error {
 	if _, err := h.RunOK(ctx, root, Script{Args: paths, Body: `exec rm -f -- "$@"`}); err != nil {
 		return fmt.Errorf("cannot remove files on the machine: %w", err)

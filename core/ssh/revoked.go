@@ -26,9 +26,8 @@ const (
 	krlTimeout = 10 * time.Second
 )
 
-// checkRevoked returns an error if RevokedHostKeys lists the host key. As in ssh, it also
-// returns an error if the file is missing, or if it or one of its lines cannot be read, because
-// the file might list the key.
+// checkRevoked returns an error if a RevokedHostKeys file lists the host key. As in ssh, a missing,
+// unreadable or malformed file is also an error, because it might list the key.
 func checkRevoked(c *sshconfig.Config, key ssh.PublicKey) error {
 	for _, file := range c.RevokedHostKeys {
 		is, err := revoked(file, key)

@@ -22,8 +22,8 @@ import (
 
 // Transport is a running transport plugin.
 type Transport interface {
-	// Dial connects to the target. If detached is false, the stream runs through the plugin
-	// and ends with it.
+	// Dial connects to the target. Unless the stream is detached, it runs through the plugin and ends when
+	// the plugin exits.
 	Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error)
 	// Dir returns a private directory that is removed when the plugin ends.
 	Dir() string
@@ -34,17 +34,16 @@ type Transport interface {
 type Route struct {
 	Chain *sshconfig.Chain
 	Pins  *hostkey.Store
-	// Decide decides whether to accept a jump host's key that is not pinned, and returns what
-	// confirmed the key. If Decide is nil, every such key is refused.
+	// Decide is called when a jump host presents a key that is not pinned. It returns how the key was
+	// confirmed, or an error to refuse it. If Decide is nil, every such key is refused.
 	Decide func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
 	// search compares the keys of jump hosts with --fingerprint. It can be nil.
 	search *keySearch
 	// If Unpinned is true, a key that Decide confirms is accepted only for this connection, and no
 	// pin is stored.
 	Unpinned bool
-	// JumpKey is called for the host key of every jump host. The second argument says what
-	// confirmed the key. It is "" if the key was pinned before. The third argument is the error if
-	// the key was refused, and nil otherwise. JumpKey can be nil.
+	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	// and is empty if it was already pinned. err is set if the key was refused.
 	JumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Launch starts a transport plugin by name.
 	Launch func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
@@ -68,7 +67,7 @@ func transportName(c *sshconfig.Chain) string {
 
 const targetID = "target"
 
-// targetOf returns the chain in the form that a transport plugin gets.
+// targetOf converts a chain to the sdk.Target for a transport plugin.
 func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 	t := sdk.Target{Destination: c.Target.Alias}
 	first := c.First()
@@ -108,14 +107,14 @@ func environ(c *sshconfig.Chain) []string {
 }
 
 const (
-	// hopTime limits connecting and logging in to one hop. Some hardware keys wait for a touch.
+	// hopTime is the time limit for connecting and logging in to one hop. It leaves time to touch a hardware
+	// key.
 	hopTime = 80 * time.Second
 	// answerTime is how long fleet waits for a person to confirm one key.
 	answerTime = 5 * time.Minute
 )
 
-// DialTimeout returns the time limit for Dial. 0 means the limit for a direct
-// connection.
+// DialTimeout returns the time limit for Dial. Without jump hosts it returns 0, which selects the default.
 func (r *Route) DialTimeout() time.Duration {
 	limit := time.Duration(0)
 	for _, hop := range r.Chain.Jumps {
@@ -127,8 +126,8 @@ func (r *Route) DialTimeout() time.Duration {
 	return limit
 }
 
-// Dial opens the stream. If the stream has a method `Lost() error`, this method returns an
-// error that names the hop at which the connection was lost.
+// Dial opens the stream to the target. The stream may have a `Lost() error` method, which reports the hop at
+// which the connection was lost.
 func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	target, err := targetOf(r.Chain)
 	if err != nil {
@@ -158,7 +157,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	return &pluginConn{Conn: conn, host: h, transport: t, hungUp: make(chan struct{})}, nil
 }
 
-// pluginConn is a stream that ends with its plugin.
+// pluginConn is a stream that runs through a transport plugin.
 type pluginConn struct {
 	net.Conn
 	host      *transportHost
@@ -168,17 +167,15 @@ type pluginConn struct {
 	ended     atomic.Bool // a read or a write has failed
 }
 
-// These times limit the wait for the reason why a stream has ended. lostTime applies to the
-// plugin proxyjump, which reports the reason before it ends the stream. programTime applies to
-// a proxy command: its reason is known only after it has exited and its standard error has
-// ended.
+// When a stream ends, fleet waits this long to learn why. lostTime applies to the proxyjump plugin, which
+// reports the reason before it ends the stream. programTime applies to a proxy command, which must first exit
+// and close its standard error.
 const (
 	lostTime    = 300 * time.Millisecond
 	programTime = 5 * time.Second
 )
 
-// If the stream has ended, Read waits until the reason for that is known, and then returns the
-// error.
+// Read reads from the stream. Before it returns an error, it waits for the plugin to report the cause.
 func (s *pluginConn) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if err != nil {
@@ -187,8 +184,8 @@ func (s *pluginConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// If the stream has ended, Write also waits until the reason for that is known. After an error, the
-// caller closes the stream, and then it is too late to find out the reason.
+// Write writes to the stream. Before it returns an error, it waits for the plugin to report the cause,
+// because the caller will then close the stream and the report would be lost.
 func (s *pluginConn) Write(b []byte) (int, error) {
 	n, err := s.Conn.Write(b)
 	if err != nil {

@@ -13,15 +13,14 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// fleet starts sh on the host and waits until sh prints a mark, which shows that sh reads its
-// standard input. Then fleet sends the script there. The command line is always the same `sh -c
-// '...'`, because other quoting differs between login shells such as fish and csh. The mark makes
-// it possible to ignore the output of start-up files. The output of a script is between two more
-// marks. The last mark also contains the exit status of the script, because a wrapper around sh can
-// exit with a different status.
+// To run a script, fleet starts sh on the host, waits for it to print a random mark, and sends the script to
+// its standard input. Anything before the mark comes from start-up files and is ignored. The command line is
+// a fixed `sh -c '...'`, because login shells such as fish and csh disagree about other quoting. Two more
+// marks enclose the script's output. The end mark carries the script's exit status, because a wrapper around
+// sh may exit with a different one.
 //
-// Scripts without streamed input share one channel and run one after the other. Slow
-// start-up files of the login shell then cost their time only once.
+// Scripts without streamed input share one channel and run one after the other, so the login shell's start-up
+// files, which can be slow, run only once.
 
 // Script is a POSIX sh script to run on the host.
 type Script struct {
@@ -52,7 +51,7 @@ type Result struct {
 const (
 	defaultMaxStdout = 1 << 20
 	maxStderr        = 8 << 10
-	maxNoise         = 1 << 20 // limit of what the login shell prints before the mark, in bytes
+	maxNoise         = 1 << 20 // how many bytes the login shell may print before the mark
 	scriptTimeout    = 2 * time.Minute
 
 	// maxInput is the maximum length of Script.Input, in bytes.
@@ -139,8 +138,8 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 	return r, nil
 }
 
-// errNotStarted is the error if the host did not send the mark that shows that a script
-// has started. A script that was cut off does not start, because sh cannot parse it.
+// errNotStarted means that the host never sent the script's start mark. This includes a truncated script,
+// which sh cannot parse.
 var errNotStarted = errors.New("the script did not start")
 
 // exec runs one script. The shell can run another one afterwards.
@@ -166,9 +165,8 @@ func (sh *shell) exec(s Script, limit int64) (*Result, error) {
 	return r, nil
 }
 
-// endings sets traps that make a script run its EXIT trap when the connection is lost. Without
-// these traps, the first output after the loss kills the shell, and the script's temporary files
-// stay.
+// endings makes a script run its EXIT trap when the connection is lost. Otherwise the script's next write
+// would kill the shell and leave temporary files behind.
 const endings = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
 
 // text returns the shell commands that run the body with its input.
@@ -185,8 +183,8 @@ func (s Script) text() string {
 	return body + " </dev/null"
 }
 
-// printed returns shell commands that print b. Each command has a short argument: a shell without a
-// built-in printf starts a program, whose arguments must not be too long.
+// printed returns shell commands that print b. It splits b into chunks, because printf may be an external
+// program, and the kernel limits the length of arguments.
 func printed(b []byte) string {
 	var out strings.Builder
 	for part := range slices.Chunk(b, 16<<10) {
@@ -265,7 +263,7 @@ func (c *Conn) lost(ctx context.Context, err error, sh *shell) error {
 // Quote quotes a word for POSIX sh.
 func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// CommandLine joins words to a command for a hint, and quotes those that need it.
+// CommandLine joins words into a shell command for a hint, quoting them where necessary.
 func CommandLine(words []string) string {
 	out := make([]string, len(words))
 	for i, w := range words {

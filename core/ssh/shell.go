@@ -18,8 +18,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// shell is a POSIX sh on the host. It reads scripts, each with its length in front, and
-// runs one after the other.
+// shell is a POSIX sh on the host. It reads length-prefixed scripts and runs them one after the other.
 type shell struct {
 	session *ssh.Session
 	in      io.WriteCloser
@@ -60,7 +59,7 @@ func (sh *shell) close() {
 
 var errClosed = errors.New("fleet closed the channel")
 
-// takeShell returns the idle shell (kept is true) or a new one.
+// takeShell returns the idle shell or opens a new one. The result "kept" is true for a reused shell.
 func (c *Conn) takeShell(ctx context.Context) (sh *shell, kept bool, err error) {
 	c.shellMu.Lock()
 	sh, c.idle = c.idle, nil
@@ -143,9 +142,8 @@ func (c *Conn) openShellOnce(ctx context.Context) (*shell, error) {
 	return sh, nil
 }
 
-// lastWords waits until the standard error of an ended program has been read. The server sends all
-// of it before it ends standard output. But another goroutine reads it, and is possibly not
-// finished when standard output ends.
+// lastWords waits for the rest of a program's standard error after the program has exited. The server sends
+// that data before it closes standard output, but a separate goroutine may still be reading it.
 func (sh *shell) lastWords(ctx context.Context) {
 	all := make(chan struct{})
 	go func() { // this goroutine ends with the session, which the caller closes
@@ -215,7 +213,7 @@ const maxStatus = 32
 // collect reads the output of a script up to its end mark.
 func (sh *shell) collect(r *Result, mark string, limit int64) error {
 	end := []byte("\n" + mark + " ")
-	var keep []byte // data that was read but is not in r yet, because it can be the start of the mark
+	var keep []byte // held back from r, because it may be the start of the mark
 	take := func(b []byte) {
 		room := limit - int64(len(r.Stdout))
 		if int64(len(b)) > room {

@@ -82,7 +82,7 @@ func newTransportHost(r *Route) (*transportHost, error) {
 	return h, nil
 }
 
-// close ends the ssh-agents of the dial. After that, the plugin's questions are no longer answered.
+// close stops the ssh-agents that were started for the dial, and refuses further questions from the plugin.
 func (h *transportHost) close() {
 	h.mu.Lock()
 	h.done = true
@@ -100,7 +100,7 @@ func (h *transportHost) close() {
 	}
 }
 
-// jump returns the jump host with the given ID. The transport got the IDs with its target.
+// jump returns the jump host with the given ID, as assigned by targetOf.
 func (h *transportHost) jump(id string) (*hop, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -228,7 +228,7 @@ func (h *transportHost) Output(_ context.Context, data []byte) {
 	}
 }
 
-// Lost records only the first report, because it names the cause of the later ones.
+// Lost records only the first loss that the plugin reports, because later ones are its consequences.
 func (h *transportHost) Lost(_ context.Context, id, reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -13,15 +13,15 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// uploadTimeout limits one upload.
+// uploadTimeout is the time limit for one upload.
 const uploadTimeout = 15 * time.Minute
 
-// sftpStart limits the start of the SFTP subsystem.
+// sftpStart is the time limit for starting the SFTP subsystem.
 const sftpStart = 10 * time.Second
 
-// Upload writes size bytes of r to a file at path with mode 0600. It uses SFTP, or cat if SFTP
-// fails, and returns "sftp" or "cat". If SFTP fails, r is read again from the start. The caller
-// passes a temporary path, has the host hash the file, and renames it.
+// Upload copies size bytes from r to a remote file with mode 0600. If SFTP fails, it rewinds r and falls back
+// to cat. It returns the method used, "sftp" or "cat". The caller should upload to a temporary path, verify
+// the hash on the host, and then rename the file.
 func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size int64, progress func(sent int64)) (how string, err error) {
 	if err := c.checkConfirmed(); err != nil {
 		return "", err

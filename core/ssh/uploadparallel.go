@@ -16,14 +16,13 @@ import (
 
 // uploadPlan says how to send a file by SFTP.
 //
-// An SSH server accepts a limited number of unanswered bytes per channel (2 MiB in OpenSSH,
-// CHAN_SES_WINDOW_DEFAULT). Over a round trip of 100 ms, one channel therefore carries 20 MB/s,
-// and a large file is split over several channels. But more unanswered bytes are not always
-// better. With every packet, OpenSSH's server copies all data that it has not processed yet.
-// With 2 MiB of such data, an upload takes five times as long as with 256 KiB.
+// An SSH server limits the unacknowledged bytes per channel (2 MiB in OpenSSH, CHAN_SES_WINDOW_DEFAULT). With
+// a round trip of 100 ms, one channel therefore carries at most 20 MB/s, so a large file is split over
+// several channels. Filling the window is not always faster, because sshd copies its whole backlog with every
+// packet. A backlog of 2 MiB makes an upload five times slower than one of 256 KiB.
 type uploadPlan struct {
 	channels int // each channel needs a process on the host
-	depth    int // unanswered packets of 32 KiB in each channel
+	depth    int // how many 32 KiB packets each channel keeps in flight
 }
 
 var (
@@ -33,7 +32,7 @@ var (
 )
 
 const (
-	awayFrom = 10 * time.Millisecond // round-trip time from which the plan `away` is used
+	awayFrom = 10 * time.Millisecond // the minimum round-trip time for the "away" plan
 	farFrom  = 40 * time.Millisecond
 	// minPart is the smallest part of a file that gets its own channel, in bytes.
 	minPart = 1 << 20
@@ -51,9 +50,8 @@ func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
 	return w
 }
 
-// uploadParallel sends a file over several channels. Each channel writes its part into the same
-// file, which the first channel creates. If the server refuses some channels, another channel
-// sends their parts.
+// uploadParallel splits a file into parts and writes them to the same remote file, one channel per part. If
+// the server refuses some channels, the remaining parts are sent afterwards over a channel that did open.
 func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r io.ReaderAt, size int64, progress func(int64)) (err error) {
 	tell := shared(progress)
 	part := (size + int64(w.channels) - 1) / int64(w.channels)
@@ -110,11 +108,11 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 	return nil
 }
 
-// lastWrites limits how long to wait for the host to end its last writes to a file.
+// lastWrites is how long to wait for the host to finish its pending writes.
 const lastWrites = 5 * time.Second
 
-// closeClients closes the clients, which takes a round trip. If the file will be written again, the
-// caller must set wait, because unfinished writes could still change the file.
+// closeClients closes the clients in the background, which takes a round trip. Set "wait" if the file will be
+// written again, because pending writes could otherwise overwrite the new content.
 func (c *Conn) closeClients(clients []*sftp.Client, wait bool) {
 	var channels sync.WaitGroup
 	for _, cl := range clients {
@@ -150,8 +148,7 @@ func attributes(cl *sftp.Client, path string, size int64) error {
 	return errors.Join(f.Chmod(0o600), f.Truncate(size), f.Close())
 }
 
-// noSFTP is the error if no SFTP channel could be opened. In that case, no part of the file was
-// sent.
+// noSFTP means that no SFTP channel could be opened, so nothing was sent.
 type noSFTP struct{ err error }
 
 func (e *noSFTP) Error() string { return e.err.Error() }

@@ -12,7 +12,7 @@ const (
 	PathStop    = "/v1/stop"    // POST StopRequest
 	PathStart   = "/v1/start"   // removes the latch
 	PathUpdate  = "/v1/update"  // POST UpdateRequest
-	PathRestart = "/v1/restart" // agentd replaces itself by the installed version (execve) and keeps its process ID
+	PathRestart = "/v1/restart" // agentd executes the installed version in place (execve), keeping its process ID
 	PathDrain   = "/v1/drain"   // agentd starts no new sessions
 	PathUndrain = "/v1/undrain"
 	PathProbe   = "/v1/probe" // runs the probes now
@@ -21,19 +21,18 @@ const (
 	PathReload = "/v1/reload" // reads the credential files again; on the mint socket only
 )
 
-// HeaderAfter is a header of the answer from PathLogs. It is set if the answer starts after the
-// text that the client gave in the query parameter "after". An agent that does not support this
-// parameter does not set the header.
+// HeaderAfter is set in a PathLogs response that starts after the text given in the "after" query parameter.
+// Older agents ignore the parameter and omit the header.
 const HeaderAfter = "Fleet-After"
 
-// Codes of refusals on the agent's socket.
+// Error codes that the agent's socket API returns.
 const (
 	CodeDraining         = "draining"
 	CodeSessionUnusable  = "session_unusable"
 	CodeWorkspaceMissing = "workspace_missing"
 	CodeCannotTell       = "cannot_tell"
 	CodeNoVersion        = "no_version"  // an update names a version that is not installed
-	CodeOrderAlone       = "order_alone" // no session can start, because an order is running that must run alone
+	CodeOrderAlone       = "order_alone" // no session can start while an exclusive order (Order.Alone) is running
 )
 
 // States of the machine's credential. The agent derives them from the plane's answers to its last
@@ -43,25 +42,25 @@ const (
 	CredentialUnproven     = "unproven"     // the plane has not accepted the credential yet
 	CredentialBehind       = "behind"       // the plane has a newer generation of the credential
 	CredentialRevoked      = "revoked"      // the machine was deleted
-	CredentialUnauthorized = "unauthorized" // the plane does not know it
+	CredentialUnauthorized = "unauthorized" // the plane does not recognize the credential
 	CredentialMissing      = "missing"      // the machine has no credential
 )
 
 // SchemaIdentity is the schema of Identity.
 const SchemaIdentity = "fleet.identity/v1"
 
-// Identity answers GET /v1/identity. It names the machine on which the agent runs, and says when
-// the plane last confirmed the machine record. fleet compares it in the three-way match (R5).
+// Identity answers GET /v1/identity. It names the machine on which the agent runs, and says when the plane
+// last confirmed the machine record. fleet uses it to verify that it reached the right machine (R5).
 type Identity struct {
 	Schema     string       `json:"schema"`
-	Machine    string       `json:"machine"` // the machine ID in the credential; empty without one
+	Machine    string       `json:"machine"` // the machine ID; empty if there is no credential
 	Account    string       `json:"account"` // the OS account that agentd runs as
 	UID        int          `json:"uid"`
 	Host       string       `json:"host"`       // the host name
 	Plane      string       `json:"plane"`      // the plane's URL
 	Credential string       `json:"credential"` // one of the Credential constants
 	Generation int64        `json:"generation"`
-	Row        *IdentityRow `json:"row"` // null: no check has ever succeeded
+	Row        *IdentityRow `json:"row"` // null until a check has succeeded
 	// OrderAudience is the audience that orders for this machine must name (R37).
 	OrderAudience string `json:"order_audience"`
 	// OrderRecipient is the public key that orders for this machine are encrypted for (R39). It is
@@ -78,34 +77,34 @@ type IdentityRow struct {
 	Fresh       bool    `json:"fresh"` // AgeS is at most two check intervals plus 20 seconds
 }
 
-// SchemaAgent is the schema of AgentStatus, which agentd status and agentd id print.
+// SchemaAgent is the schema of AgentStatus, which `agentd status` and `agentd id` print.
 const SchemaAgent = "fleet.agent/v1"
 
-// AgentStatus answers GET /v1/status, and agentd status --json prints it.
+// AgentStatus answers GET /v1/status, and `agentd status --json` prints it.
 type AgentStatus struct {
 	Schema     string `json:"schema"`
-	State      string `json:"state"`              // running | stopped | revoked | absent (agentd does not run)
+	State      string `json:"state"`              // running | stopped | revoked | absent (no agentd process)
 	Latched    bool   `json:"latched"`            // a person stopped the agent, and nobody has started it since
 	Machine    string `json:"machine"`            // the machine ID; empty without a credential
 	Version    string `json:"version"`            // the version of agentd
-	Artifact   string `json:"artifact,omitempty"` // content hash of the installed version that runs
-	PID        int    `json:"pid"`                // 0: agentd does not run
+	Artifact   string `json:"artifact,omitempty"` // content hash of the running version
+	PID        int    `json:"pid"`                // 0 if agentd is not running
 	StartedAt  *Time  `json:"started_at"`
 	Plane      string `json:"plane"`      // the plane's URL
 	Credential string `json:"credential"` // one of the Credential constants
 	Generation int64  `json:"generation"`
 
 	CredentialKind string `json:"credential_kind"` // KindBearer or KindMTLS
-	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null: there is no certificate
+	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
 
-	LastCheck *LastCheck `json:"last_check"` // null: no check since agentd started
+	LastCheck *LastCheck `json:"last_check"` // null if agentd has sent no check since it started
 	Blockers  []Blocker  `json:"blockers"`
-	Probed    bool       `json:"probed"` // false: the probes have not finished yet, so Blockers can be incomplete
+	Probed    bool       `json:"probed"` // the probes have finished; until then, Blockers may be incomplete
 
 	// These fields count active work, which can defer an update (R4).
 	Sessions   int `json:"sessions"`
 	Forwards   int `json:"forwards,omitempty"`   // the number of forwarded connections
-	Copies     int `json:"copies,omitempty"`     // the number of running copies, and of running reads and writes of files
+	Copies     int `json:"copies,omitempty"`     // the number of copies, file reads and file writes in progress
 	Workspaces int `json:"workspaces,omitempty"` // workspaces that are being created, prepared or removed
 
 	Draining bool   `json:"draining"` // the agent starts no new sessions
@@ -117,7 +116,7 @@ type AgentStatus struct {
 // LastCheck is the result of the last check.
 type LastCheck struct {
 	At        Time    `json:"at"`
-	AgeS      float64 `json:"age_s"` // the time since At; it stays correct if the clock is set
+	AgeS      float64 `json:"age_s"` // the time since At, unaffected by changes to the wall clock
 	OK        bool    `json:"ok"`
 	Error     string  `json:"error,omitempty"` // contains no secret
 	URL       string  `json:"url,omitempty"`   // where the check went: the plane's URL, or its listener for mutual TLS
@@ -129,8 +128,8 @@ type LastCheck struct {
 // TokenMint is the body of POST /v1/tokens on the mint socket.
 type TokenMint struct {
 	Workspace string    `json:"workspace,omitempty"`  // limits the token to a workspace
-	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0: the agent's default
-	Login     *SSHLogin `json:"login,omitempty"`      // work that is requested with the token starts with this login
+	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0 selects the agent's default
+	Login     *SSHLogin `json:"login,omitempty"`      // inherited by processes that are started with the token
 }
 
 // TokenMinted answers a TokenMint.
@@ -150,8 +149,8 @@ type StopRequest struct {
 // installed version, and keeps it only if the plane answers a check.
 type UpdateRequest struct {
 	Artifact string `json:"artifact"` // content hash of the version
-	// WithinS limits the time until the plane answers a check of the new version. After that time,
-	// the agent returns to the previous version. 0: the agent's default limit.
+	// WithinS is how long the new version has to complete a check before the agent rolls back. 0 selects the
+	// agent's default.
 	WithinS float64 `json:"within_s,omitempty"`
 	// BesideSessions allows the update even while sessions run. fleet sets it for a rollback.
 	BesideSessions bool `json:"beside_sessions,omitempty"`

@@ -20,7 +20,7 @@ const (
 type Blocker struct {
 	Code     string `json:"code"`     // such as disk_floor
 	Severity string `json:"severity"` // SeverityBlock or SeverityWarn; empty means SeverityBlock
-	Detail   string `json:"detail"`   // what was found, for people
+	Detail   string `json:"detail"`   // a human-readable description of the problem
 	Remedy   string `json:"remedy"`   // what a person can do about it
 	// Since is when the blocker appeared. It is null in a check and in the output of
 	// agentd-probes, because the plane and agentd each record this time themselves.

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// CodeSignatureRequired means that the plane refused a change with status 403, because the request
-// needs a ChangeSignature. CodeTouchRequired means the same for a signature with a touch.
+// CodeSignatureRequired (403) means that the request needs a ChangeSignature. If the person must also touch a
+// security key, the plane returns CodeTouchRequired instead.
 const CodeSignatureRequired = "signature_required"
 
 // HeaderSignature is the request header that contains a ChangeSignature.
@@ -29,9 +29,8 @@ func ChangeOf(method, path string, body []byte) Change {
 	return Change{Method: method, Path: ChangePath(path), Body: sha256.Sum256(body)}
 }
 
-// ChangePath returns the path of a request as a Change contains it. The path of a transfer
-// does not name the machine. One signature, and so one touch, is therefore enough to
-// transfer many machines to one person.
+// ChangePath returns the form of a request path that is signed. For a transfer, it replaces the machine ID
+// with "*", so that one signature can transfer many machines to the same person.
 func ChangePath(path string) string {
 	id, ok := strings.CutPrefix(path, PathMachines+"/")
 	if id, transfer := strings.CutSuffix(id, "/transfer"); ok && transfer && IsMachineID(id) {
@@ -52,8 +51,8 @@ type ChangeSignature struct {
 	Signature []byte // SSHSIG without armor; it contains the public key
 }
 
-// MaxChangeSignature limits the value of HeaderSignature, in bytes. A signature with the largest
-// RSA key of ssh-keygen, 16,384 bits, takes about 5,700 bytes.
+// MaxChangeSignature is the maximum length of the HeaderSignature value, in bytes. The largest RSA key that
+// ssh-keygen creates (16,384 bits) needs about 5,700 bytes.
 const MaxChangeSignature = 8 << 10
 
 var errChangeSignature = errors.New("it must contain a nonce and a signature in base64")

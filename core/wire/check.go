@@ -29,7 +29,7 @@ const MaxAnswer = 256 << 10
 type CheckHeader struct {
 	Instance string    // identifies one run of agentd: 1 to 32 characters of [a-z0-9]
 	Seq      uint64    // the number of this check since agentd started, from 1
-	Mark     string    // CheckAnswer.Mark of the last answer that the machine received; empty: there was none (R28)
+	Mark     string    // the last CheckAnswer.Mark that the machine received, if any (R28)
 	Clock    time.Time // the machine's wall clock when it sent the check
 }
 
@@ -133,33 +133,33 @@ type CheckBody struct {
 	ServiceManager string          `json:"service_manager,omitempty"` // a plugin's name, such as systemd
 	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check goes to: the plane's, or its listener for mutual TLS
 	Lifecycle      Lifecycle       `json:"lifecycle"`
-	Readiness      *CheckReadiness `json:"readiness"` // null: not probed yet; the stored blockers stay (R15)
-	// Own is sent only until the probes have run for the first time. Before that, agentd knows only
-	// the blockers that it detects itself, such as draining. Own lists the codes of all blockers
-	// that it has detected since its start, and Readiness contains those that still exist (null:
-	// none). The plane replaces only the stored blockers whose codes are in Own, and keeps all
-	// others (R15).
+	Readiness      *CheckReadiness `json:"readiness"` // null before the first probe run, so the plane keeps its stored blockers (R15)
+	// Own marks Readiness as a partial report. Until the probes have run once, agentd knows only the blockers
+	// that it detects itself, such as "draining". Own lists the code of every such blocker since agentd
+	// started. Readiness holds the ones that still apply, or is null if none do. The plane replaces only the
+	// stored blockers with these codes and keeps the rest (R15).
 	Own  []string         `json:"own,omitempty"`
 	Echo Requests         `json:"echo,omitzero"`  // the requests that the machine has answered
 	Have map[string]int64 `json:"have,omitempty"` // the version of each kind of material that the machine uses
-	// Signers are the fingerprints of the keys whose signatures the machine accepts for orders,
-	// sorted.
+	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine.
 	Signers  []string  `json:"signers,omitempty"`
-	Capacity *Capacity `json:"capacity,omitempty"` // null: not measured yet
-	// Answers lists which of RequestLogs and RequestProbe this agent answers. Old agents answer neither.
+	Capacity *Capacity `json:"capacity,omitempty"` // omitted until the first measurement
+	// Answers lists the optional requests that this agent supports: RequestLogs and RequestProbe. Older
+	// agents support neither.
 	Answers []string `json:"answers,omitempty"`
-	// Proxy means that the machine reaches the plane through a proxy. The address stays on the machine (R18).
+	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
+	// (R18).
 	Proxy bool `json:"proxy,omitempty"`
 }
 
-// Capacity tells what a machine has and what it uses. All values are rounded, so that the check of
-// an idle machine stays the same.
+// Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the
+// same body with every check.
 type Capacity struct {
 	CPUs        int     `json:"cpus"`
 	Load        float64 `json:"load"`              // the average number of running processes over five minutes
 	MemoryBytes int64   `json:"memory_free_bytes"` // memory that new processes can use
 	DiskBytes   int64   `json:"disk_free_bytes"`   // free space for the data directory
-	Sessions    int     `json:"sessions"`          // running sessions, without those of orders
+	Sessions    int     `json:"sessions"`          // running sessions, excluding orders
 	Orders      int     `json:"orders"`            // running orders
 }
 
@@ -188,7 +188,7 @@ type Requests struct {
 	Logs   *time.Time `json:"logs,omitempty"`   // asks for the last lines of agentd's log
 	Rotate *time.Time `json:"rotate,omitempty"` // rotate the credential
 	// RotateKind is the kind of credential that the machine should have after the rotation:
-	// KindBearer or KindMTLS. Empty: the same kind as now.
+	// KindBearer or KindMTLS. If empty, the kind stays the same.
 	RotateKind string     `json:"rotate_kind,omitempty"`
 	LogLines   int        `json:"log_lines,omitempty"` // how many lines Logs asks for; 0 means DefaultLogLines
 	Probe      *time.Time `json:"probe,omitempty"`     // asks the machine to run its probes
@@ -197,13 +197,13 @@ type Requests struct {
 // CheckAnswer answers a check.
 type CheckAnswer struct {
 	Machine       string           `json:"machine"`
-	Generation    int64            `json:"generation"`               // the generation of the credential that the check presented
+	Generation    int64            `json:"generation"`               // the credential generation that authenticated this check
 	IntervalS     float64          `json:"interval_s"`               // the interval at which the machine should send checks; at most MaxInterval
 	MinGapS       float64          `json:"min_gap_s"`                // the minimum time between two checks
 	TestFloorS    float64          `json:"test_floor_s,omitempty"`   // in test labs only: allows less than 10 seconds between checks
-	Mark          string           `json:"mark"`                     // the next check returns it in CheckHeader.Mark
+	Mark          string           `json:"mark"`                     // the machine echoes this value in its next CheckHeader.Mark
 	PlaneTime     time.Time        `json:"plane_time"`               // the plane's clock
-	Requests      Requests         `json:"requests,omitzero"`        // the requests that wait for an answer
+	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
 	Want          map[string]int64 `json:"want,omitempty"`           // the version of each kind of material that the machine should fetch
-	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // at least one order waits that the machine can possibly start
+	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // the machine may be able to claim a waiting order
 }

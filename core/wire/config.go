@@ -3,17 +3,17 @@ package wire
 // SchemaConfig is the schema of Config.
 const SchemaConfig = "fleet.config/v1"
 
-// Config is the document of fleet config.
+// Config is the JSON output of `fleet config`.
 type Config struct {
 	Schema   string    `json:"schema"`
 	Settings []Setting `json:"settings"`
-	Files    []string  `json:"files"` // the configuration files that fleet reads if they exist; the first one wins
+	Files    []string  `json:"files"` // the configuration files that fleet looks for, highest priority first
 }
 
-// Setting is the value of one setting of fleet, and its source.
+// Setting holds a setting's value and where it came from.
 type Setting struct {
 	Key      string `json:"key"`      // the key in config.toml
-	Variable string `json:"variable"` // the environment variable; empty: there is none
+	Variable string `json:"variable"` // the environment variable for this setting, if any
 	Value    string `json:"value"`
 	Source   string `json:"source"` // SettingFlag, SettingVariable, …
 	From     string `json:"from"`   // the name of the flag, variable or file; empty for the other sources

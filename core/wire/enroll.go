@@ -52,8 +52,7 @@ func NormalCode(s string) (code string, ok bool) {
 	return string(b), len(b) == CodeLength
 }
 
-// ShowCode returns a short code as people see it, in two halves: ABCD-1234. The argument has no
-// dash, as NormalCode returns it.
+// ShowCode formats a result of NormalCode for display, as in ABCD-1234.
 func ShowCode(code string) string {
 	if len(code) != CodeLength {
 		return code
@@ -130,7 +129,7 @@ const (
 type Enrollment struct {
 	Schema      string       `json:"schema"`
 	Code        string       `json:"code"`
-	Unproven    bool         `json:"unproven"` // always true: nothing proves the report
+	Unproven    bool         `json:"unproven"` // always true, as a reminder that Report is unverified
 	Report      EnrollReport `json:"report"`
 	RequestedAt Time         `json:"requested_at"`
 	ExpiresAt   Time         `json:"expires_at"`

@@ -1,7 +1,7 @@
 package wire
 
-// Codes of refusals that can occur anywhere. The codes that belong to one kind of document are in
-// the file of that document. A code never changes, but its message can.
+// General error codes. More specific codes are declared next to the document that they concern. A code never
+// changes, but its message can.
 const (
 	CodeUnauthorized  = "unauthorized" // 401; the answer is the same for everyone
 	CodeBehind        = "behind"       // 409; the credential is an old generation
@@ -30,8 +30,8 @@ type ErrorDetail struct {
 	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
 	Machine string   `json:"machine,omitempty"` // with CodeRevoked: the ID of the deleted machine
 	Deleted *Deleted `json:"deleted,omitempty"` // with CodeDeleted
-	// Want is set with CodeNotFound if a machine asked for material. It contains the version
-	// that the machine should fetch instead.
+	// Want accompanies CodeNotFound when a machine asks for an unavailable version of a material. It names
+	// the version to fetch instead.
 	Want map[string]int64 `json:"want,omitempty"`
 }
 

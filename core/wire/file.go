@@ -21,8 +21,7 @@ const (
 	// HeaderSHA256 is a trailer, in uploads and downloads: the SHA-256 of the bytes that were sent,
 	// in hexadecimal. If the trailer is missing, the content is incomplete.
 	HeaderSHA256 = "Fleet-Sha256"
-	// HeaderFile describes the file that is downloaded: the JSON of a FileInfo, with
-	// query escaping.
+	// HeaderFile describes the downloaded file. Its value is a FileInfo as query-escaped JSON.
 	HeaderFile = "Fleet-File"
 	// HeaderFileState is a trailer of a download: FileAsItWas, or CodeChanged if the
 	// file changed while the agent read it.
@@ -43,11 +42,11 @@ const (
 // Values that select how an upload treats an existing file.
 const (
 	ConflictReplace   = "replace"
-	ConflictMergeJSON = "merge-json" // merges the top-level members of both; the uploaded ones take precedence
+	ConflictMergeJSON = "merge-json" // merges the top-level members of the two JSON objects; uploaded members win
 	ConflictFail      = "fail"
 )
 
-// Codes of refusals about files.
+// Error codes for file operations.
 const (
 	CodeNotAFile     = "not_a_file" // a directory, device, FIFO or socket
 	CodeNotADir      = "not_a_directory"
@@ -121,7 +120,7 @@ type FileLine struct {
 	Error *ErrorDetail `json:"error,omitempty"`
 }
 
-// Files is the listing of a directory that fleet file ls --json prints.
+// Files is the listing of a directory that `fleet file ls --json` prints.
 type Files struct {
 	Schema  string     `json:"schema"`
 	Machine string     `json:"machine"`

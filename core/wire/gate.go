@@ -9,7 +9,7 @@ import (
 // CredentialGate is one version of the gate token. Every machine sends the gate token together with
 // its credential.
 type CredentialGate struct {
-	Version int64  `json:"version"` // from 1; a number is never used for a second value
+	Version int64  `json:"version"` // starts at 1 and is never reused
 	Value   string `json:"value"`   // 16 to 256 printable ASCII characters without spaces
 }
 

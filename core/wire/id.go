@@ -71,9 +71,8 @@ func checkWord(s string) error {
 	return nil
 }
 
-// CheckLabelValue returns ErrName unless s is a valid value of a label. It has the characters of a
-// name. Unlike a name, it can be empty, start with -, or be . or .., because it is never part of a
-// path.
+// CheckLabelValue returns ErrName unless s is a valid label value. Values use the same characters as names.
+// Because a value is never part of a path, it may also be empty, start with "-", or be "." or "..".
 func CheckLabelValue(s string) error {
 	if s == "" {
 		return nil

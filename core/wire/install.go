@@ -1,19 +1,19 @@
 package wire
 
-// Schemas of fleet install and fleet test.
+// Schemas of `fleet install` and `fleet test`.
 const (
 	SchemaInstall = "fleet.install/v1"
 	SchemaTest    = "fleet.test/v1"
 )
 
-// Install is the result of fleet install, and of the commands that change an installation. A field
+// Install is the result of `fleet install`, and of the commands that change an installation. A field
 // is null if the command ended before the step that sets it.
 type Install struct {
 	Schema   string           `json:"schema"`
 	Host     string           `json:"host"` // as the person wrote it
 	Machine  *Machine         `json:"machine"`
 	HostKey  *HostKey         `json:"host_key"`
-	Jumps    []JumpHost       `json:"jumps,omitempty"` // in the order of the connection
+	Jumps    []JumpHost       `json:"jumps,omitempty"` // nearest first
 	Artifact *InstallArtifact `json:"artifact"`
 	Steps    []Step           `json:"steps"`
 	Matched  Matched          `json:"matched"`
@@ -21,8 +21,8 @@ type Install struct {
 	Error *CLIErrorDetail `json:"error,omitempty"`
 }
 
-// Matched holds the three facts that must agree before fleet gives access to a
-// machine (R5). False: the fact did not match, or was not checked yet.
+// Matched holds the results of the three comparisons that fleet makes before it gives access to a machine
+// (R5). A field is false if its comparison failed or has not run.
 type Matched struct {
 	Account  bool `json:"account"`   // SSH has authenticated the account
 	HostKey  bool `json:"host_key"`  // the host key matches its pin
@@ -48,8 +48,8 @@ type KeyEvidence struct {
 type JumpHost struct {
 	Host    string   `json:"host"` // user@host:port
 	HostKey *HostKey `json:"host_key"`
-	// Confirmed is how the key was confirmed: pinned, prompt, fingerprint, known_hosts
-	// or cert-authority. Empty: it was refused.
+	// Confirmed says how the key was confirmed: "pinned", "prompt", "fingerprint", "known_hosts" or
+	// "cert-authority". It is empty if the key was refused.
 	Confirmed string `json:"confirmed"`
 }
 
@@ -57,7 +57,7 @@ type JumpHost struct {
 type InstallArtifact struct {
 	Version string `json:"version"`
 	SHA256  string `json:"sha256"` // the content hash, which is the name of the version directory
-	Sent    bool   `json:"sent"`   // true: fleet uploaded the artifact; false: the machine had it already
+	Sent    bool   `json:"sent"`   // fleet uploaded the artifact; false if the machine already had it
 }
 
 // Values of Step.Status.
@@ -77,13 +77,13 @@ type Step struct {
 	Remedy string `json:"remedy,omitempty"` // what a person can do about it
 }
 
-// Test is the result of fleet test, which checks whether an install would work.
+// Test is the result of `fleet test`, which checks whether an install would work.
 type Test struct {
 	Schema  string     `json:"schema"`
 	Host    string     `json:"host"` // as the person wrote it
-	OK      bool       `json:"ok"`   // an install would work, possibly after a person has confirmed the host key
+	OK      bool       `json:"ok"`   // an install would work, though the host key may need to be confirmed first
 	HostKey *HostKey   `json:"host_key"`
-	Jumps   []JumpHost `json:"jumps,omitempty"` // in the order of the connection, up to the host where it failed
+	Jumps   []JumpHost `json:"jumps,omitempty"` // nearest first; if a jump host failed, the list ends with it
 	Pinned  bool       `json:"pinned"`          // the host key matches its pin
 	Steps   []Step     `json:"steps"`
 }

@@ -8,12 +8,12 @@ import (
 
 // Paths for finding machines. An older plane answers them with CodeNotFound.
 const (
-	// PathNames and PathLabels complete a word (GET). Their query parameter is prefix.
+	// PathNames and PathLabels return completions for the "prefix" query parameter (GET).
 	PathNames  = "/v1/names"
 	PathLabels = "/v1/labels"
-	// PathResolve finds the machines for many names (POST). It changes nothing.
+	// PathResolve looks up many machine names at once (POST). It changes nothing.
 	PathResolve = "/v1/resolve"
-	// PathOverview says what needs a person (GET).
+	// PathOverview summarizes the problems that need attention (GET).
 	PathOverview = "/v1/overview"
 )
 
@@ -51,7 +51,8 @@ func ParseMachinePlace(s string) (p MachinePlace, ok bool) {
 	return p, IsMachineID(p.ID) && (p.Name == "" || checkWord(p.Name) == nil)
 }
 
-// CanStartMachineID reports whether the start of s agrees with MachineIDPrefix.
+// CanStartMachineID reports whether s could be the beginning of a machine ID, judging only by
+// MachineIDPrefix.
 func CanStartMachineID(s string) bool {
 	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
 }
@@ -59,7 +60,7 @@ func CanStartMachineID(s string) bool {
 // Words answers PathNames and PathLabels with sorted words.
 type Words struct {
 	Schema string   `json:"schema"`
-	More   bool     `json:"more"` // further words start with the prefix
+	More   bool     `json:"more"` // there are more matches than Words lists
 	Words  []string `json:"words"`
 }
 
@@ -80,13 +81,13 @@ type ResolvedWord struct {
 	Machine Machine `json:"machine"`
 }
 
-// MachineCounts counts machines by state. A machine counts in several fields.
+// MachineCounts holds the number of machines in each state. The states overlap.
 type MachineCounts struct {
 	All       int `json:"all"`
 	Present   int `json:"present"`
 	Absent    int `json:"absent"`
 	Never     int `json:"never"`
-	Silent    int `json:"silent"` // absent, although agentd did not say that it stops (LifecycleUnknown)
+	Silent    int `json:"silent"` // absent without having announced a stop (LifecycleUnknown)
 	Stopped   int `json:"stopped"`
 	Blocked   int `json:"blocked"`
 	Clones    int `json:"clone_suspected"`
@@ -97,16 +98,16 @@ type MachineCounts struct {
 type Overview struct {
 	Schema   string        `json:"schema"`
 	Machines MachineCounts `json:"machines"`
-	// These lists have the first OverviewNames machines of each count.
+	// These lists name up to OverviewNames machines in each state.
 	Silent  []MachinePlace `json:"silent,omitempty"`
 	Blocked []MachinePlace `json:"blocked,omitempty"`
 	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
 	Never   []MachinePlace `json:"never,omitempty"`
-	// Orders counts the latest orders of the last 24 hours that the caller can see, at most MaxPage.
-	// FailedOrders counts those of them that ended without success and were not cancelled.
+	// Orders is the number of orders from the last 24 hours that the caller can see, capped at MaxPage.
+	// FailedOrders is how many of those ended unsuccessfully, not counting cancelled ones.
 	Orders       int `json:"orders"`
 	FailedOrders int `json:"failed_orders"`
-	// Stragglers counts the machines that a running rotation waits for, by the kind of material.
+	// Stragglers maps each kind of material to the number of machines that its rotation is waiting for.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed
@@ -115,9 +116,9 @@ type Overview struct {
 // OverviewNames is how many machines an Overview names for each state.
 const OverviewNames = 3
 
-// SimilarNames returns at most three existing names that word can be a typing error for, the most
-// likely first. They differ from word in case, or by one swapped, extra, missing or wrong character.
-// The number of calls of exists depends only on the length of word.
+// SimilarNames suggests up to three existing names for a mistyped word, most likely first. A suggestion
+// differs in case, or by one swapped, extra, missing or wrong character. The cost depends on the word's
+// length, not on how many names exist.
 func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	const letters = "-._0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	if len(word) < 2 || CheckName(word) != nil {

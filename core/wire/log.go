@@ -2,9 +2,9 @@ package wire
 
 import "time"
 
-// PathLogUpload receives the end of agentd's log (POST). Package logtext has the format of the body.
-// The query parameter "request" is the value of Requests.Logs that the upload answers, in RFC 3339.
-// "truncated=true" means that the requested lines did not all fit.
+// PathLogUpload receives the last lines of agentd's log (POST), in the format that package logtext defines.
+// The "request" query parameter echoes Requests.Logs, in RFC 3339. "truncated=true" means that the requested
+// lines did not all fit.
 const PathLogUpload = "/v1/uploads/logs"
 
 // Limits of a requested log.
@@ -18,7 +18,7 @@ const (
 // LogReceipt answers an upload.
 type LogReceipt struct {
 	Machine string `json:"machine"`
-	Stored  bool   `json:"stored"` // false: the request was answered before, or a newer request has replaced it
+	Stored  bool   `json:"stored"` // false if the log request was already answered or has been superseded
 }
 
 // SchemaLog is the schema of Log.

@@ -1,8 +1,7 @@
 package wire
 
-// PathMachines lists machines (GET) and admits one (POST). The path of one machine
-// is PathMachines + "/" + its ID, with /rename, /labels, /requests, /log or /transfer
-// after it.
+// PathMachines lists machines (GET) and admits one (POST). Each machine is at PathMachines/{id}, with the
+// subpaths /rename, /labels, /requests, /log and /transfer.
 const PathMachines = "/v1/machines"
 
 // Schemas of machines.
@@ -17,15 +16,15 @@ const (
 const (
 	Present = "present"
 	Absent  = "absent"
-	Never   = "never" // the machine has never checked
+	Never   = "never" // the machine has never sent a check
 )
 
 // Values of MachineLifecycle.State (R12).
 const (
 	LifecycleRunning = "running"
-	LifecycleStopped = "stopped" // the last check said that agentd stops
+	LifecycleStopped = "stopped" // agentd announced a stop in its last check
 	LifecycleUnknown = "unknown" // the machine became absent while agentd was running
-	LifecycleNever   = "never"   // the machine has never checked
+	LifecycleNever   = "never"   // the machine has never sent a check
 )
 
 // Values of MachineReadiness.State.
@@ -45,7 +44,7 @@ type Machine struct {
 	Labels         map[string]string `json:"labels"`
 	Presence       string            `json:"presence"`
 	LastCheck      *Time             `json:"last_check"`
-	LastCheckAgeS  *float64          `json:"last_check_age_s"` // by the plane's clock; null: no check yet
+	LastCheckAgeS  *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check
 	IntervalS      float64           `json:"interval_s"`       // the interval at which the machine sends checks
 	Lifecycle      MachineLifecycle  `json:"lifecycle"`
 	Readiness      MachineReadiness  `json:"readiness"`
@@ -62,16 +61,16 @@ type Machine struct {
 // report, and from whether the machine still sends checks.
 type MachineLifecycle struct {
 	State  string  `json:"state"`
-	Said   *string `json:"said"`   // SaidRunning or SaidStopping; null: the machine has never checked
-	Reason *string `json:"reason"` // why agentd stopped, one of the Reason constants; null: not stopped, or no reason known
-	Since  *Time   `json:"since"`  // when the machine got its current State
+	Said   *string `json:"said"`   // the state that agentd last reported (SaidRunning or SaidStopping); null before the first check
+	Reason *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
+	Since  *Time   `json:"since"`  // when the machine entered its current State
 }
 
 // MachineReadiness holds the blockers that the machine reported last.
 type MachineReadiness struct {
 	State    string    `json:"state"`
 	Blockers []Blocker `json:"blockers"`
-	At       *Time     `json:"at"` // when the machine sent the report; null: there was no report
+	At       *Time     `json:"at"` // when the machine reported its readiness; null if it never has
 }
 
 // MachineCredential describes the machine's credential. It contains no secret and
@@ -87,9 +86,8 @@ type MachineCredential struct {
 	// was restored from a backup, or if a copy of the machine runs. The plane loses this time
 	// when it restarts.
 	BehindAt *Time `json:"behind_at"`
-	// BarredAt is when the machine's bearer token was last presented although the machine uses a
-	// certificate. Somebody has possibly stolen the token. The plane loses this time when it
-	// restarts.
+	// BarredAt is when someone last presented the machine's bearer token even though the machine uses a
+	// certificate. The token may have been stolen. The plane forgets this time when it restarts.
 	BarredAt *Time `json:"barred_at"`
 }
 
@@ -112,8 +110,8 @@ type MachineOrders struct {
 	Running int `json:"running"` // orders that the machine has claimed and that have not ended
 }
 
-// MachineRequests holds the times of the requests that the machine has not
-// answered yet. Null: no such request waits.
+// MachineRequests holds the time at which each unanswered request was made. A field is null if no such
+// request is pending.
 type MachineRequests struct {
 	Logs   *Time `json:"logs"`
 	Rotate *Time `json:"rotate"`
@@ -130,15 +128,15 @@ type Machines struct {
 	// GateRefused is set while the plane refuses requests because of a wrong gate token. Machines
 	// that send a wrong gate token look absent.
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
-	// More is how many machines match MachineFilter.Match but are missing in Machines, because the
-	// plane sends at most 100 of the matching machines.
+	// More is how many matches for MachineFilter.Match were left out, because the plane returns at most 100.
 	More int `json:"more,omitempty"`
-	// Similar has the result of SimilarNames if no machine matches MachineFilter.Match.
+	// Similar suggests names if no machine matches MachineFilter.Match; see SimilarNames.
 	Similar []string `json:"similar,omitempty"`
 	// Paged means that Machines is one page of the list, sorted by name and ID.
 	Paged    bool      `json:"paged,omitempty"`
 	Machines []Machine `json:"machines"`
-	// Next is the query parameter after for the next page. The last page has none.
+	// Next is the value to pass as the "after" query parameter for the next page. It is empty on the last
+	// page.
 	Next string `json:"next,omitempty"`
 }
 
@@ -149,20 +147,19 @@ type GateRefused struct {
 	Since    Time  `json:"since"`
 }
 
-// MachineFilter selects machines in GET /v1/machines. A machine must match every field that is not
-// empty. The query parameters have the names of the fields in lower case, and agent_version for
-// AgentVersion.
+// MachineFilter selects machines in GET /v1/machines. A machine must match every non-empty field. Each query
+// parameter is the field's name in lower case, except for "agent_version".
 //
-// The answer has all selected machines, ordered by ID. With the parameter limit (1 to MaxPage), the
-// answer is one page, sorted by name and ID. The parameter after continues the list (Machines.Next).
+// By default, the answer lists all selected machines, sorted by ID. With the "limit" parameter (1 to
+// MaxPage), it is one page, sorted by name and ID. Pass Machines.Next as "after" to get the next page.
 type MachineFilter struct {
-	Match        string // an exact ID or name; if no machine has it, the start of an ID or name
+	Match        string // an ID or name; treated as a prefix if nothing matches exactly
 	Selector     string // conditions on labels, in the format of ParseSelector
 	Presence     string // one of the constants Present, Absent and Never
 	Lifecycle    string // a value of MachineLifecycle.State
 	Blocker      string // the code of a blocker; selects the machines that have this blocker
 	AgentVersion string // a version of agentd; selects the machines that run it
-	// An older plane refuses the following parameters, and limit. The client then selects by itself.
+	// Older planes reject "limit" and the following parameters. The client then filters the list itself.
 	Owner     string // a person's name
 	Readiness string // a value of MachineReadiness.State
 	Accepting *bool  // the value of Machine.Accepting
@@ -182,7 +179,7 @@ type LabelRequest struct {
 // TransferRequest is the body of POST /v1/machines/{id}/transfer.
 type TransferRequest struct {
 	To string `json:"to"` // the new owner's name
-	// If KeepOrders is true, the waiting orders of the machine stay. Otherwise the plane cancels them.
+	// The plane cancels the machine's waiting orders unless KeepOrders is true.
 	KeepOrders bool `json:"keep_orders,omitempty"`
 }
 
@@ -197,7 +194,7 @@ type AskRequest struct {
 	// credential is at least this old, in seconds.
 	OlderThanS float64 `json:"older_than_s,omitempty"`
 	// CredentialKind is used only if Kind is "rotate". It is the kind of credential that the
-	// machine should have after the rotation. Empty: the same kind as now.
+	// machine should have after the rotation. If empty, the kind stays the same.
 	CredentialKind string `json:"credential_kind,omitempty"`
 }
 
@@ -214,17 +211,17 @@ type Deleted struct {
 	Name          string `json:"name,omitempty"`
 	At            Time   `json:"at"`
 	By            string `json:"by"`             // who deleted it, as in AuditEntry.Actor
-	LastPresented *Time  `json:"last_presented"` // the last time its credential was used, even after the deletion
+	LastPresented *Time  `json:"last_presented"` // when the machine's credential was last presented, which may be later than At
 }
 
-// DeletedMachine is the output of fleet show for a deleted machine.
+// DeletedMachine is the output of `fleet show` for a deleted machine.
 type DeletedMachine struct {
 	Schema string `json:"schema"`
 	State  string `json:"state"` // always "deleted"
 	Deleted
 }
 
-// MachineLeft is a line of fleet ls --watch. It means that the machine was deleted, or that the
+// MachineLeft is a line of `fleet ls --watch`. It means that the machine was deleted, or that the
 // filter does not select it any more.
 type MachineLeft struct {
 	Schema string `json:"schema"`

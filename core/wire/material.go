@@ -46,10 +46,9 @@ type RotationRequest struct {
 	// version, and returns to the previous version after at most DrillS seconds.
 	Drill  bool    `json:"drill,omitempty"`
 	DrillS float64 `json:"drill_s,omitempty"`
-	// Statement and Signature are required for the plane's URL and root certificates, because a
-	// person signs these. They contain the new value. An abort needs them too if some machines
-	// possibly have the new value already. The statement of an abort contains the previous value
-	// with a higher version.
+	// Statement holds the new URL or root certificates, and Signature is a person's signature over it. Both
+	// are required to rotate these two kinds of material. An abort also needs them if any machine may already
+	// have the new value. In that case, the statement restores the previous value under a higher version.
 	Statement string `json:"statement,omitempty"`
 	Signature string `json:"signature,omitempty"`
 }
@@ -81,9 +80,9 @@ type MaterialRotation struct {
 	Kind     string `json:"kind"`
 	State    string `json:"state"`
 	Step     string `json:"step,omitempty"`     // the current step; empty if no rotation runs
-	Back     bool   `json:"back,omitempty"`     // after an abort or a rehearsal: the rotation returns to the version in From
+	Back     bool   `json:"back,omitempty"`     // the rotation is returning to the From version, after an abort or a rehearsal
 	Drill    bool   `json:"drill,omitempty"`    // the rotation is a rehearsal
-	Version  int64  `json:"version"`            // the version in use when no rotation runs; 0: there is no version yet
+	Version  int64  `json:"version"`            // the version in use outside a rotation, or 0 if there is none yet
 	From     int64  `json:"from,omitempty"`     // the version before the rotation
 	To       int64  `json:"to,omitempty"`       // the version after the rotation
 	Target   int64  `json:"target,omitempty"`   // the version that machines should have now
@@ -102,7 +101,7 @@ type MaterialRotation struct {
 	StepAt    *Time  `json:"step_at"`           // when Step began
 	ProvedAt  *Time  `json:"proved_at"`         // when every replica had verified that it refuses the old value
 	EndedAt   *Time  `json:"ended_at"`          // null while the rotation runs
-	Waiting   string `json:"waiting,omitempty"` // what the step waits for, for people
+	Waiting   string `json:"waiting,omitempty"` // a human-readable description of what the step is waiting for
 	Problem   string `json:"problem,omitempty"` // what a person has to fix
 
 	Machines   RotationMachines    `json:"machines"`
@@ -113,7 +112,7 @@ type MaterialRotation struct {
 	Replicas   []RotationReplica   `json:"replicas"`
 }
 
-// RotationMachines counts machines that are not deleted.
+// RotationMachines shows how many machines have switched versions. Deleted machines are excluded.
 type RotationMachines struct {
 	All   int `json:"all"`
 	Moved int `json:"moved"` // machines whose last check used the version Target
@@ -131,18 +130,18 @@ type RotationUses struct {
 // RotationStraggler is a caller that still uses the old version. It is either a machine, or all
 // unknown callers of one endpoint together.
 type RotationStraggler struct {
-	Machine   string `json:"machine,omitempty"` // the ID; empty with Endpoint
+	Machine   string `json:"machine,omitempty"` // the machine ID; empty if Endpoint is set
 	Name      string `json:"name,omitempty"`
 	Presence  string `json:"presence,omitempty"`
 	LastCheck *Time  `json:"last_check"`
-	Endpoint  string `json:"endpoint,omitempty"` // the path; empty with Machine
-	Version   int64  `json:"version,omitempty"`  // the version that the caller used last; 0: none
+	Endpoint  string `json:"endpoint,omitempty"` // the request path; empty if Machine is set
+	Version   int64  `json:"version,omitempty"`  // the version that the caller last used, or 0 if it used none
 	Uses      int64  `json:"uses"`               // how often the caller used the old version
 	LastUsed  *Time  `json:"last_used"`
 	Left      bool   `json:"left,omitempty"` // the caller is listed in Leave, so the rotation does not wait for it
 }
 
-// RotationReplica is a plane process that runs on the same store.
+// RotationReplica is one of the planed processes that share a store.
 type RotationReplica struct {
 	ID       string  `json:"id"`
 	Versions []int64 `json:"versions"` // the versions that the replica accepts

@@ -25,7 +25,7 @@ const (
 // MuxConnection is one SSH connection.
 type MuxConnection struct {
 	Host        string      `json:"host"`        // the SSH destination as the person typed it
-	Destination string      `json:"destination"` // user@host:port; empty: not known yet
+	Destination string      `json:"destination"` // user@host:port; empty until the host is resolved
 	State       string      `json:"state"`
 	Since       Time        `json:"since"`             // when the connection's current state began
 	Clients     int         `json:"clients"`           // the number of clients that use the connection

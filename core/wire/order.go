@@ -18,11 +18,11 @@ const SchemaOrderText = "fleet.order-text/v1"
 const (
 	MaxOrderInput = 256 << 10 // standard input, in bytes
 	MaxOrderText  = 512 << 10 // the signed text, in bytes
-	// MaxSealedOrder limits the encrypted order, in bytes: the text, its signature, and what the
-	// encryption adds.
+	// MaxSealedOrder is the maximum size of an encrypted order in bytes, including the signature and the
+	// encryption overhead.
 	MaxSealedOrder = MaxOrderText + 16<<10
-	// MaxOrderLife is the longest time between the signature and the expiry of an order. A machine
-	// remembers the ID of an order for this time after the signature.
+	// MaxOrderLife is how long an order can remain valid after it is signed. A machine remembers the order's
+	// ID for the same period.
 	MaxOrderLife = 30 * 24 * time.Hour
 	// MaxOrderAhead is how far the clock of the signing computer can be ahead of the machine's clock.
 	MaxOrderAhead = time.Hour
@@ -35,10 +35,10 @@ type Order struct {
 	Schema   string `json:"schema"`
 	ID       string `json:"id"`       // identifies the order on its machine: see IsOrderID
 	Machine  string `json:"machine"`  // the machine ID
-	Audience string `json:"audience"` // Identity.OrderAudience of the machine (R37)
-	// Recipient is Identity.OrderRecipient of the machine, the key that the order is encrypted for. A
-	// machine that has lost its journal of orders has a new key. It refuses an order that was signed
-	// for the old key, even if somebody encrypts the signed text again for the new key.
+	Audience string `json:"audience"` // the machine's Identity.OrderAudience (R37)
+	// Recipient is the key for which the order is encrypted (Identity.OrderRecipient). A machine that loses
+	// its order journal creates a new key. It then refuses orders that name the old key, even if someone
+	// re-encrypts them for the new one.
 	Recipient string `json:"recipient"`
 
 	Argv      []Exact          `json:"argv"`                // the command and its arguments, which no shell interprets
@@ -47,9 +47,9 @@ type Order struct {
 	Workspace string           `json:"workspace,omitempty"` // the workspace to run in
 	Dir       string           `json:"dir,omitempty"`       // as in SessionRequest.Dir
 
-	TimeoutS int64 `json:"timeout_s,omitempty"` // the longest time that the command is allowed to run, in seconds; 0: no limit
-	// Replaces is a word that the person chose. Of the machine's waiting orders with the same word,
-	// only the one that was signed last runs.
+	TimeoutS int64 `json:"timeout_s,omitempty"` // the command's time limit in seconds; 0 means no limit
+	// Replaces is a tag that the person chooses. If several waiting orders for a machine have the same tag,
+	// only the most recently signed one runs.
 	Replaces string `json:"replaces,omitempty"`
 	Alone    bool   `json:"alone,omitempty"` // the order waits until nothing else runs on the machine; while it runs, no other session or order starts
 
@@ -61,8 +61,8 @@ type Order struct {
 var (
 	errOrder         = errors.New("it is not a valid order")
 	errOrderLong     = fmt.Errorf("the order is longer than %d KiB", MaxOrderText>>10)
-	errOrderID       = errors.New("the ID of an order has 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begins with a letter or digit")
-	errOrderKey      = errors.New("the key of --replaces has 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begins with a letter or digit")
+	errOrderID       = errors.New("the ID of an order must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
+	errOrderKey      = errors.New("the key of --replaces must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
 	errOrderCommand  = errors.New("the order has no command")
 	errOrderZeroByte = errors.New("an argument or a variable contains a zero byte")
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")
@@ -106,8 +106,8 @@ func (o *Order) Text() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// ParseOrder reads and checks the text of an order. It refuses unknown fields, because an agent must
-// not run an order of which it understands only a part.
+// ParseOrder parses and validates an order's text. It rejects unknown fields, because an agent must not run
+// an order that it only partly understands.
 func ParseOrder(text []byte) (*Order, error) {
 	if len(text) > MaxOrderText {
 		return nil, errOrderLong

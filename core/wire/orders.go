@@ -18,14 +18,13 @@ const (
 // base64.
 const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
 
-// OrderSubmission is the request that leaves an order at the plane. The plane can read these
-// fields, but not the encrypted order in Sealed. Content, Replaces and Lane are digests that are
-// keyed with the machine's audience, which the plane does not know. They only tell the plane which
-// orders are equal, which ones replace each other, and which ones must run one after another.
+// OrderSubmission submits an order to the plane. The plane can read every field except Sealed. The Content,
+// Replaces and Lane fields are digests keyed with the machine's audience, which the plane does not know.
+// These digests reveal only which orders are equal, which replace each other, and which must run in sequence.
 type OrderSubmission struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
-	Content   string `json:"content"`            // the digest of the command with its options; the plane refuses a second order with this ID and another digest
+	Content   string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
 	Replaces  string `json:"replaces,omitempty"` // the digest of Order.Replaces
 	Lane      string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone     bool   `json:"alone,omitempty"`
@@ -39,7 +38,7 @@ const (
 	OrderClaimed     = "claimed"     // the machine has the order and is about to start it
 	OrderRunning     = "running"     // the command runs
 	OrderDone        = "done"        // the command has ended: see OrderRecord.Exit
-	OrderRefused     = "refused"     // the machine does not run the order: see OrderRecord.Code
+	OrderRefused     = "refused"     // the machine refused to run the order: see OrderRecord.Code
 	OrderInterrupted = "interrupted" // the command was started, but nobody knows how it ended
 	OrderCancelled   = "cancelled"   // a person or the plane cancelled the order: see OrderRecord.Code
 	OrderExpired     = "expired"     // the machine did not claim the order in time
@@ -50,8 +49,8 @@ func OrderEnded(state string) bool {
 	return state != OrderWaiting && state != OrderClaimed && state != OrderRunning
 }
 
-// Codes of refused orders. The machine refuses an order only for a permanent reason. For a
-// temporary one, the order waits.
+// Reasons why a machine refuses an order. All are permanent; a temporary problem makes the order wait
+// instead.
 const (
 	OrderSignatureInvalid = "signature_invalid"
 	OrderSignerUnknown    = "signer_unknown"
@@ -59,7 +58,7 @@ const (
 	OrderWorkspaceMissing = CodeWorkspaceMissing
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
-	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; also a code of cancelled orders
+	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; also used for cancelled orders
 	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderAhead in the future
 	OrderWorkspaceFailed  = CodeWorkspaceFailed
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
@@ -67,19 +66,18 @@ const (
 	OrderJournalLost = "journal_lost"
 )
 
-// Codes of the reasons for which a machine lets an order wait. The codes of blockers are further
-// reasons.
+// Reasons why a machine postpones an order, in addition to the blocker codes.
 const (
 	OrderJournalFull       = "journal_full"       // the machine remembers too many orders that have not expired
 	OrderSignersUnreadable = "signers_unreadable" // the machine cannot read the list of its signers
 )
 
-// Codes of orders that the plane cancelled.
+// Reasons why the plane cancels an order.
 const (
 	OrderPersonLocked   = "person_locked"
 	OrderOwnerChanged   = "owner_changed"   // the machine was transferred without its orders
 	OrderMachineDeleted = "machine_deleted" // the machine was deleted
-	OrderPlaneRestored  = "plane_restored"  // the plane was restored from a backup, and the order has possibly run or been cancelled since then
+	OrderPlaneRestored  = "plane_restored"  // the plane was restored from a backup; the order may have run or been cancelled after the backup was made
 )
 
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
@@ -89,8 +87,8 @@ const (
 	OrderWaitsTurn  = "earlier_order"   // another order of the machine must end first
 )
 
-// HoldsOrders reports whether the blocker with this code prevents a machine from starting orders,
-// if the blocker has SeverityBlock (R38).
+// HoldsOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
+// orders (R38).
 func HoldsOrders(code string) bool {
 	switch code {
 	case CodeDraining, "disk_floor", "memory_floor", "clock_skew", "session_unusable", "groups_changed":
@@ -138,7 +136,7 @@ type OrderRecord struct {
 // Orders answers GET /v1/orders.
 type Orders struct {
 	Schema string        `json:"schema"`
-	Next   string        `json:"next,omitempty"` // OrderFilter.After for the next page; empty: this is the last one
+	Next   string        `json:"next,omitempty"` // pass as OrderFilter.After to get the next page; empty on the last page
 	Orders []OrderRecord `json:"orders"`         // the latest first
 }
 
@@ -146,7 +144,7 @@ type Orders struct {
 // The query parameters have the names of the fields in lower case.
 type OrderFilter struct {
 	Machine   string // a machine ID
-	ID        string // several machines can have an order with this ID
+	ID        string // an order ID; unique only per machine
 	State     string // OrderWaiting, OrderClaimed, …
 	Submitter string // a person's name
 	Since     Time   // selects the orders that were submitted at this time or later
@@ -155,26 +153,25 @@ type OrderFilter struct {
 
 // OrderClaim is the request with which a machine asks for the next order that it can start.
 type OrderClaim struct {
-	// Have lists the orders that the machine has claimed and whose end the plane has not confirmed. If
-	// a claimed order is missing here, the plane assumes that its answer with the order was lost. It
-	// sends the order again, even if the order has expired meanwhile. If the order must not run any
-	// more, for example because its submitter was locked, the plane cancels the order instead. That
-	// can be wrong: if this request arrives late, the machine is possibly running the order already.
-	// The machine's next report then replaces the state that the plane has set.
+	// Have lists the machine's claimed orders, until the plane acknowledges that they have ended. If a
+	// claimed order is not listed, the plane assumes that its offer was lost and sends the order again, even
+	// after expiry. If the order may no longer run, for example because its submitter was locked, the plane
+	// cancels it instead. A delayed request can thus cancel an order that is already running. The machine's
+	// next report then corrects the state.
 	Have []string `json:"have,omitempty"`
-	Busy []string `json:"busy,omitempty"` // the values of OrderSubmission.Lane for which no order can start now, because the workspace is in use
+	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
 	Idle bool     `json:"idle,omitempty"` // nothing runs, so the machine can start an order that must run alone
 }
 
 // OrderOffer answers an OrderClaim.
 type OrderOffer struct {
-	ID     string  `json:"id,omitempty"`    // empty: no order can start now
+	ID     string  `json:"id,omitempty"`    // empty if no order can start now
 	Claim  int64   `json:"claim,omitempty"` // how often the plane has handed out this order
 	Lane   string  `json:"lane,omitempty"`
 	Sealed []byte  `json:"sealed,omitempty"`
 	LeaseS float64 `json:"lease_s,omitempty"` // see OrderLease
 	More   bool    `json:"more,omitempty"`    // more orders are waiting that can start now
-	NextS  float64 `json:"next_s"`            // in how many seconds to ask again, unless the answer to a check announces an order before that
+	NextS  float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
 }
 
 // OrderReport tells the plane the state of a claimed order.
@@ -192,5 +189,5 @@ type OrderReport struct {
 
 // OrderLease answers the machine's requests about a claimed order.
 type OrderLease struct {
-	LeaseS float64 `json:"lease_s"` // the machine must renew the claim within this many seconds, or the plane shows the order as silent; 0: the plane expects no more reports about the order
+	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
 }

@@ -38,7 +38,7 @@ type PersonKey struct {
 	Type        string `json:"type"`        // such as ssh-ed25519
 	AddedAt     Time   `json:"added_at"`
 	LastUsed    *Time  `json:"last_used"`
-	VouchesAt   *Time  `json:"vouches_at,omitempty"` // a new key can sign changes (ChangeSignature) only from this time
+	VouchesAt   *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
 }
 
 // PersonRequest is the body of POST /v1/persons: an owner invites a person.
@@ -61,7 +61,7 @@ type PersonInvited struct {
 type Invitation struct {
 	Name      string `json:"name"`
 	Role      string `json:"role"`
-	By        string `json:"by"` // the person who invited
+	By        string `json:"by"` // the person who issued the invitation
 	ExpiresAt Time   `json:"expires_at"`
 }
 
@@ -77,11 +77,11 @@ type KeyRequest struct {
 	PublicKey string `json:"public_key"` // in the format of authorized_keys
 }
 
-// UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane removes the keys
-// that the person got since the given time, and unlocks the person.
+// UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes
+// any of their keys that were added since the given time.
 type UnlockRequest struct {
 	Since Time     `json:"since"`
-	Keep  []string `json:"keep,omitempty"` // fingerprints of keys that stay
+	Keep  []string `json:"keep,omitempty"` // fingerprints of keys to exempt from removal
 }
 
 // Values of PersonChanged.Change.
@@ -100,17 +100,16 @@ type PersonChanged struct {
 	Name        string   `json:"name"`
 	Change      string   `json:"change"`
 	Sessions    int      `json:"sessions"`               // the number of login sessions that the change ended
-	Tokens      []string `json:"tokens"`                 // names of the automation tokens that the change ended
+	Tokens      []string `json:"tokens"`                 // names of the automation tokens that the change revoked
 	Invitations int      `json:"invitations"`            // the number of invitations that the change made invalid
 	Machines    int      `json:"machines"`               // after a lock or removal: the number of machines that the person still owns
 	Keys        []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
 
 	Orders int `json:"cancelled_orders,omitempty"` // after a lock or removal: the number of waiting orders that the change cancelled
-	// SignerOn lists the machines that still accept orders that the person signs, or that somebody
-	// signs with one of the removed keys. Only `fleet signers rm` changes that. The plane names up to
-	// 1,000 machines.
+	// SignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
+	// keys that this change removed. Only `fleet signers rm` removes a key from a machine.
 	SignerOn     []SignerOn `json:"signer_on,omitempty"`
-	MoreSignerOn int        `json:"more_signer_on,omitempty"` // how many more machines there are than SignerOn names
+	MoreSignerOn int        `json:"more_signer_on,omitempty"` // how many machines did not fit into SignerOn
 }
 
 // SignerOn names a machine, and a person's key whose signatures this machine accepts.

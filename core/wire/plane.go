@@ -18,7 +18,7 @@ type Version struct {
 // SchemaPlane is the schema of Plane.
 const SchemaPlane = "fleet.plane/v1"
 
-// Plane is what planed init prints about the new plane.
+// Plane is what `planed init` prints about the new plane.
 type Plane struct {
 	Schema     string `json:"schema"`
 	URL        string `json:"url"`

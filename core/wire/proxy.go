@@ -6,8 +6,8 @@ const SchemaProxy = "fleet.proxy/v1"
 // Proxy is the stored proxy setting of a machine. The plane never gets this document (R18).
 type Proxy struct {
 	Schema  string `json:"schema"`
-	Stored  bool   `json:"stored"`   // false: the service's HTTPS_PROXY and NO_PROXY apply
-	URL     string `json:"url"`      // without user and password; "": no proxy
+	Stored  bool   `json:"stored"`   // if false, the service's HTTPS_PROXY and NO_PROXY apply instead
+	URL     string `json:"url"`      // the proxy's URL without user and password; empty for a direct connection
 	NoProxy string `json:"no_proxy"` // the hosts that the machine reaches directly
 	Used    bool   `json:"used"`     // requests for the plane's URL go through the proxy
 }
@@ -20,7 +20,7 @@ func (p Proxy) Words() string {
 	case p.URL == "":
 		return "connects to the plane directly"
 	case !p.Used:
-		return "connects to the plane directly, because the plane is an exception (NO_PROXY) to the proxy " + p.URL
+		return "connects to the plane directly, because NO_PROXY exempts the plane from the proxy " + p.URL
 	}
 	return "connects to the plane through the proxy " + p.URL
 }

@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// Refusal is an error with a code. The agent's API returns it to clients. A copy that fails can
-// return it too. Code is one of the Code constants. Msg and Hint are for people.
+// Refusal is an error with a code, returned by the agent's API and by failed copies. Code is one of the Code
+// constants. Msg and Hint are human-readable.
 type Refusal struct {
 	Code, Msg, Hint string
 }

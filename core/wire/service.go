@@ -16,9 +16,9 @@ type ServiceRecord struct {
 	DataDir    string `json:"data_dir"`
 	RuntimeDir string `json:"runtime_dir"` // the directory of the sockets
 
-	// Start, Stop and Restart are commands that the account runs without a shell:
-	// ["systemctl","--user","start","fleet-agent.service"]. Empty: the account is
-	// not allowed to do this.
+	// Start, Stop and Restart are commands that the account runs without a shell, such as
+	// ["systemctl","--user","start","fleet-agent.service"]. A command is empty if the account may not perform
+	// that action.
 	Start   []string `json:"start"`
 	Stop    []string `json:"stop,omitempty"`
 	Restart []string `json:"restart,omitempty"`
@@ -28,9 +28,8 @@ type ServiceRecord struct {
 	// doing anything.
 	StayWhenStopped bool `json:"stay_when_stopped,omitempty"`
 
-	// Needs lists what the service needs so that it keeps running after a logout and starts after a
-	// reboot: the Need constants of plugins/sdk, as the plugin of the service manager declares
-	// them. It is null in a record that was written before this field existed.
+	// Needs lists what the service requires to survive a logout and start after a reboot. The values are Need
+	// constants from plugins/sdk, declared by the service manager's plugin. It is null in older records.
 	Needs []string `json:"needs"`
 }
 
@@ -43,6 +42,6 @@ type Registered struct {
 	Schema  string   `json:"schema"`
 	Manager string   `json:"manager"` // as in ServiceRecord
 	Unit    string   `json:"unit"`
-	Caveats []string `json:"caveats"` // limits of this service that a person should know
+	Caveats []string `json:"caveats"` // limitations of this service that the person should know about
 	Stopped bool     `json:"stopped"` // the latch exists, so the service was not started
 }

@@ -11,7 +11,7 @@ type Signer struct {
 	Key         string `json:"key"`         // in the format of authorized_keys, without a comment
 }
 
-// Signers is the document that agentd signers ls prints.
+// Signers is the document that `agentd signers ls` prints.
 type Signers struct {
 	Schema  string   `json:"schema"`
 	Signers []Signer `json:"signers"`

@@ -6,7 +6,7 @@ import (
 	"io"
 )
 
-// maxSSHAgentMessage is the limit of OpenSSH's ssh-agent, in bytes.
+// maxSSHAgentMessage is the largest message that OpenSSH's ssh-agent accepts, in bytes.
 const maxSSHAgentMessage = 256 << 10
 
 // SSHAgentFailure is the message with which an ssh-agent refuses a request.
@@ -21,7 +21,7 @@ func ReadSSHAgentMessage(r io.Reader) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(m)
 	if n == 0 || n > maxSSHAgentMessage {
-		return nil, errors.New("malformed message of an ssh-agent")
+		return nil, errors.New("malformed ssh-agent message")
 	}
 	m = append(m, make([]byte, n)...)
 	_, err := io.ReadFull(r, m[4:])

@@ -17,8 +17,8 @@ type Limit struct {
 }
 
 const (
-	// PathSSHAgent follows the path of a session. A GET request with UpgradeSSHAgent lends the client's
-	// ssh-agent to the session, which need not exist yet.
+	// PathSSHAgent is appended to a session's path. A GET request with UpgradeSSHAgent forwards the client's
+	// ssh-agent to that session. The session does not have to exist yet.
 	PathSSHAgent = "/ssh-agent"
 	// UpgradeSSHAgent is the protocol after the HTTP Upgrade. agentd sends requests of the ssh-agent
 	// protocol, one at a time, and the client answers each.

@@ -29,8 +29,8 @@ const (
 type Statement struct {
 	Schema string `json:"schema"`
 	Kind   string `json:"kind"` // MaterialURL or MaterialTrust
-	// Version increases with every statement of a kind. A machine ignores a statement whose version
-	// is not higher than that of the last one.
+	// Version increases with every statement of the same kind. A machine accepts only a version higher than
+	// the one that it already has.
 	Version int64 `json:"version"`
 	// Planes are the current URLs of the plane that the statement is for. A machine
 	// with another plane ignores the statement.
@@ -40,10 +40,10 @@ type Statement struct {
 	SignedAt HashedTime `json:"signed_at"`
 }
 
-// HighestVersion returns the highest version that a person signs at the time t: the number of
-// minutes since 1970. The plane chooses the version. Without this limit, a plane that was taken over
-// could get the highest possible version signed, and machines would refuse every later statement.
-// With it, a higher version is possible again one minute later.
+// HighestVersion returns the highest version that may be signed at time t, which is the number of minutes
+// since 1970. The plane chooses versions, so without this limit a compromised plane could get the maximum
+// version signed and block all later statements. With the limit, a higher version is available a minute
+// later.
 func HighestVersion(t time.Time) int64 { return t.Unix() / 60 }
 
 // Value returns the new URL, or the new roots in PEM.
@@ -57,7 +57,7 @@ func (s *Statement) Value() string {
 var (
 	errStatement      = errors.New("it is not a valid statement about a plane")
 	errStatementLong  = errors.New("it is longer than 32 KiB")
-	errStatementPlane = errors.New("its planes are not 1 to 64 different URLs in the form https://host or https://host:port, in lower case and without port 443")
+	errStatementPlane = errors.New("it must list 1 to 64 different plane URLs in the form https://host or https://host:port, in lower case and without port 443")
 	errStatementURL   = errors.New("its URL is not in the form https://host or https://host:port, in lower case and without port 443")
 	errStatementRoots = errors.New("its roots are not 1 to 4 PEM certificates")
 )

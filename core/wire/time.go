@@ -23,12 +23,12 @@ const (
 	shortLayout = "2006-01-02T15:04:05.999Z"
 )
 
-// String returns the time for people, without zeros at the end of the fraction.
+// String formats the time for display, without trailing zeros in the fraction.
 func (t Time) String() string { return t.UTC().Format(shortLayout) }
 
 // MarshalJSON implements json.Marshaler.
 func (t Time) MarshalJSON() ([]byte, error) {
-	// The result has timeLayout. Package time formats RFC3339 much faster than other layouts.
+	// This is equivalent to timeLayout, but much faster, because package time has a fast path for RFC3339.
 	b := t.UTC().AppendFormat(append(make([]byte, 0, len(timeLayout)+2), '"'), time.RFC3339)
 	ms := t.Nanosecond() / 1e6
 	return append(b[:len(b)-len("Z")], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z', '"'), nil
@@ -50,9 +50,8 @@ func (t *Time) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// HashedTime is a time in a text that is hashed or signed. Its JSON has no zeros at the end of the
-// fraction. This form must never change, because every version encodes such a text again to compute
-// its hash.
+// HashedTime is a time in a document that is hashed or signed. Its JSON omits trailing zeros in the fraction.
+// This format must never change, because programs re-encode such documents to verify their hashes.
 type HashedTime struct{ time.Time }
 
 // String is like Time.String.

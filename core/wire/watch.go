@@ -13,21 +13,20 @@ const PathWatch = "/v1/watch"
 // SchemaWatch is the schema of WatchEvent.
 const SchemaWatch = "fleet.watch/v1"
 
-// Values of WatchEvent.Event. Events arrive in the order in which the changes happened, and can
-// arrive twice. An event tells the client which path changed. By the time the client reads the
-// file, the file can have changed again.
+// Values of WatchEvent.Event. Events arrive in order, but may be duplicated. An event only says which path
+// changed; the file may have changed again by the time the client reads it.
 const (
 	WatchReady      = "ready"      // all changes from now on are reported
-	WatchExists     = "exists"     // the file exists already; sent before WatchReady, if the request has the query parameter initial
+	WatchExists     = "exists"     // the file already exists; sent before WatchReady if the "initial" parameter is set
 	WatchCreated    = "created"    // the file appeared: it was created, linked, or moved from another directory
 	WatchModified   = "modified"   // the content of the file changed
 	WatchWritten    = "written"    // a file that was open for writing was closed
 	WatchAttributes = "attributes" // the mode, owner, times or number of links changed
 	WatchRemoved    = "removed"    // the file or directory was removed or moved elsewhere, with everything below it
-	WatchRenamed    = "renamed"    // the file or directory in From was moved to Path, with everything below it; it replaced any older file there
-	// WatchOverflow means that changes were lost. Reason tells why. The client has to read everything
-	// again after the next WatchReady. If the request has the query parameter initial, the client must
-	// discard its list of files and build a new one from the WatchExists events that follow.
+	WatchRenamed    = "renamed"    // a file or directory tree was moved to Path, replacing anything there; From is its old path
+	// WatchOverflow means that events were lost; see WatchEvent.Reason. The client must read everything again
+	// after the next WatchReady. If it set the "initial" parameter, it must rebuild its file list from the
+	// WatchExists events that follow.
 	WatchOverflow = "overflow"
 	// WatchUnwatched means that changes below the directory Path are not reported. Reason tells
 	// why.
@@ -60,7 +59,7 @@ type WatchEvent struct {
 	Schema    string       `json:"schema,omitempty"`
 	Machine   string       `json:"machine,omitempty"`
 	Event     string       `json:"event"`
-	Path      Bytes        `json:"path,omitempty"`      // relative to the watched file or directory; empty: that file or directory itself
+	Path      Bytes        `json:"path,omitempty"`      // relative to the watched path; empty for the watched path itself
 	From      Bytes        `json:"from,omitempty"`      // only in WatchRenamed: the old path
 	Directory bool         `json:"directory,omitempty"` // Path is or was a directory
 	Root      Bytes        `json:"root,omitempty"`      // only in WatchReady: the absolute path of the watched file or directory

@@ -55,8 +55,7 @@ func parseRequest(data []byte) (r request, err error) {
 	return r, nil
 }
 
-// parser reads SSH's wire format. After the first missing byte, it returns only zero
-// values.
+// parser reads SSH's wire format. Once the input runs out, its methods return zero values.
 type parser struct {
 	rest  []byte
 	short bool

@@ -33,9 +33,9 @@ type Line struct {
 	Number int // line number, from 1
 	Marker string
 	Key    ssh.PublicKey
-	// WithoutPort is true if the line has the host's name without its port. As in ssh,
-	// such a line can only confirm or revoke exactly the key that it contains. It never
-	// contradicts another key, and it never names an authority.
+	// WithoutPort is true if the line names the host but omits its port. As in ssh, such a line can only
+	// confirm or revoke the key that it contains. It is never evidence against another key, and
+	// @cert-authority has no effect on it.
 	WithoutPort bool
 }
 
@@ -43,10 +43,9 @@ type Line struct {
 // themselves have no limit, as in ssh, because the last line could revoke a key.
 const maxKnownLine = 1 << 20
 
-// ReadKnownHosts returns the lines that apply to a host key name. Like OpenSSH, it skips missing
-// files and malformed lines. Unlike OpenSSH, it returns an error if a file exists but cannot be
-// read, or if a malformed line revokes a key of the host. That key might be the one that the host
-// presents.
+// ReadKnownHosts returns the lines that apply to a host key name. Like OpenSSH, it skips missing files and
+// malformed lines. Unlike OpenSSH, it fails on an unreadable file or a malformed @revoked line for the host,
+// because either might revoke the key that the host presents.
 func ReadKnownHosts(files []string, name string) ([]Line, error) {
 	var out []Line
 	for _, file := range files {
@@ -104,8 +103,8 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	return out, scan.Err()
 }
 
-// mayRevoke reports whether a malformed line could revoke a key of the host. Keys of other types
-// than defaultTypes do not matter, because fleet never accepts them.
+// mayRevoke reports whether a malformed line could revoke one of the host's keys. It ignores key types
+// outside defaultTypes, because fleet never accepts them.
 func mayRevoke(malformed []byte, name string) bool {
 	f := strings.Fields(string(malformed))
 	return len(f) > 1 && f[0] == "@"+markRevoked && matchesHost(strings.Split(f[1], ","), name) &&
@@ -181,7 +180,7 @@ type Evidence struct {
 const (
 	EvidenceKnown     = "known_hosts"
 	EvidenceAuthority = "cert-authority"
-	// EvidenceOther is a line with another key of the same type for the host.
+	// EvidenceOther means that the line lists a different key of the same type for the host.
 	EvidenceOther = "known_hosts_other"
 )
 
@@ -196,9 +195,8 @@ func (e Evidence) String() string {
 	}
 }
 
-// FindEvidence returns the known_hosts lines that confirm or contradict the key that a host
-// presented. It returns an error if a line revokes the key. For a certificate, this applies to
-// the key in the certificate and to the key of its authority.
+// FindEvidence returns the known_hosts lines that confirm or contradict the key that a host presented. It
+// returns an error if a line revokes the key or, for a certificate, the signing authority.
 func FindEvidence(lines []Line, name string, key ssh.PublicKey, now time.Time) ([]Evidence, error) {
 	var out []Evidence
 	for _, l := range lines {

@@ -42,7 +42,7 @@ func (p Place) String() string {
 	return p.Name + Via + p.Chain
 }
 
-// Via is the text between the name and the chain in the text form of a Place.
+// Via separates the name from the chain in Place.String.
 const Via = " via "
 
 // Values of Pin.By, which say how the person confirmed the key.
@@ -62,7 +62,7 @@ type Pin struct {
 	At          wire.TimeText `json:"at"`
 }
 
-// Entry has the pins of one Place.
+// Entry holds the pins for one Place.
 type Entry struct {
 	Name  string `json:"name"`
 	Chain string `json:"chain,omitempty"`
@@ -73,7 +73,7 @@ type pinFile struct {
 	Entries []Entry `json:"entries"`
 }
 
-// Store is the file with the pins of one person.
+// Store is the file that holds a person's pins.
 type Store struct{ path string }
 
 // OpenStore returns the store in the person's state directory.
@@ -92,8 +92,8 @@ func (s *Store) List() ([]Entry, error) {
 	return f.Entries, nil
 }
 
-// Stamp returns a value that changes whenever a pin is added or removed, because every change
-// writes a new file.
+// Stamp returns a value that changes whenever a pin is added or removed. It relies on every change replacing
+// the file.
 func (s *Store) Stamp() string {
 	st, err := os.Stat(s.path)
 	if err != nil {
@@ -106,7 +106,7 @@ func (s *Store) Stamp() string {
 	return fmt.Sprint(inode, " ", st.Size(), " ", st.ModTime().UnixNano())
 }
 
-// Pins returns the pins of a Place: a server, reached through certain jump hosts.
+// Pins returns the keys that are pinned for p.
 func (s *Store) Pins(p Place) ([]Pin, error) {
 	var f pinFile
 	if err := durable.ReadJSON(s.path, &f); err != nil {
@@ -196,7 +196,7 @@ func Algorithms(pins []Pin) []string {
 func AlgorithmsOfKey(key ssh.PublicKey) []string {
 	plain := algorithmsOf(Plain(key).Type())
 	if Plain(key).Type() == ssh.KeyAlgoRSA {
-		plain = append(plain, ssh.KeyAlgoRSA, ssh.CertAlgoRSAv01) // only a configuration allows these
+		plain = append(plain, ssh.KeyAlgoRSA, ssh.CertAlgoRSAv01) // SHA-1, offered only if configured
 	}
 	return append(plain, CertificateAlgorithms(plain)...)
 }

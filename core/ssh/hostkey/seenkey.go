@@ -34,8 +34,7 @@ func (k SeenKey) Flag() string {
 	return "--fingerprint " + f
 }
 
-// PublicFile returns the file on the host in which OpenSSH's server stores the public key by
-// default.
+// PublicFile returns the path at which sshd stores this type of public host key by default.
 func PublicFile(key ssh.PublicKey) string {
 	kind := "*"
 	switch t := Plain(key).Type(); {
@@ -49,7 +48,7 @@ func PublicFile(key ssh.PublicKey) string {
 	return "/etc/ssh/ssh_host_" + kind + "_key.pub"
 }
 
-// Fingerprint is a fingerprint that a person gave.
+// Fingerprint is a parsed --fingerprint argument.
 type Fingerprint struct {
 	Hop   string // the name of a jump host, or "" for the target
 	Value string // SHA256:…
@@ -71,7 +70,7 @@ func ParseFingerprints(args []string) ([]Fingerprint, error) {
 	return out, nil
 }
 
-// IsFor reports whether the person gave the fingerprint for the server of k.
+// IsFor reports whether the fingerprint is meant for the server that presented k.
 func (f Fingerprint) IsFor(k SeenKey) bool {
 	if f.Hop == "" {
 		return !k.Jump
@@ -106,8 +105,8 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 	return false, nil
 }
 
-// CheckHops returns an error if a fingerprint is for a host that the connection does not go
-// through. Each element of hops has all names of one host on the way.
+// CheckHops returns an error if a fingerprint names a host that is not on the route. hops lists all names of
+// each host on the route.
 func CheckHops(given []Fingerprint, hops [][]string) error {
 	for _, f := range given {
 		known := f.Hop == ""

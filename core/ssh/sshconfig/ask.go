@@ -14,14 +14,13 @@ import (
 )
 
 const (
-	// askTimeout limits `ssh -G`. A Match exec can take some time.
+	// askTimeout is the time limit for `ssh -G`. It allows for a slow Match exec.
 	askTimeout = 20 * time.Second
-	// maxAnswer is the maximum size of the output of ssh -G, and how much is read of its standard
-	// error, in bytes.
+	// maxAnswer is how many bytes are read from each output stream of ssh -G.
 	maxAnswer = 1 << 20
 )
 
-// answer is the output of ssh -G for a destination, and its output without any configuration.
+// answer holds the output of ssh -G for a destination, along with ssh's defaults.
 type answer struct {
 	dump     dump
 	defaults *defaults
@@ -40,9 +39,9 @@ type defaults struct {
 	jumpToken bool
 }
 
-// ask gets the configuration of a host from the cache or from ssh. It starts ssh at most once, and
-// a second time only to learn the defaults of an ssh program that it does not know yet. If show is
-// true, the answer is shown to a person, so it contains LogLevel too.
+// ask gets a host's configuration from the cache, or else by running ssh. If ssh's defaults are not cached,
+// it runs ssh a second time to learn them. Set "show" if the answer is for display and must include the
+// configured LogLevel.
 func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*answer, error) {
 	program, err := r.program()
 	if err != nil {
@@ -114,9 +113,8 @@ func (r Resolver) keep(before, after *inputs, t *trace, a *answer, text string) 
 	return ""
 }
 
-// uncertain returns the reason why this answer must not be cached, or "" if there is none. Possible
-// reasons are that the answer depends on something that fleet cannot observe, such as the network,
-// or that it contains values that are often secret.
+// uncertain returns why this answer must not be cached, or "" if it can be. An answer is not cached if it may
+// contain secrets, or if it depends on something that fleet cannot observe, such as the network.
 func (a *answer) uncertain() string {
 	cnames, host := a.dump.one("canonicalizepermittedcnames"), a.dump.one("hostname")
 	switch {
@@ -128,8 +126,8 @@ func (a *answer) uncertain() string {
 		return "the configuration has SetEnv, whose values may be secret"
 	}
 	for _, w := range a.warnings {
-		// A warning about a line or a key file depends only on the inputs, so it can be cached with the
-		// answer. Any other warning possibly depends on something else.
+		// A warning about a configuration line or a key file depends only on the known inputs, so it can be
+		// cached with the answer. Other warnings may have causes that fleet cannot observe.
 		if !strings.Contains(w, " line ") && !strings.Contains(w, "Identity file") {
 			return "ssh printed a warning"
 		}
@@ -137,17 +135,15 @@ func (a *answer) uncertain() string {
 	return ""
 }
 
-// askDefaults calls ssh with these names of a host and a jump host. Any other names would work
-// too.
+// Arbitrary names that askDefaults passes to ssh as the host and the jump host.
 const (
 	plainHost = "host"
 	plainJump = "jump"
 )
 
-// askDefaults runs ssh -G without any configuration, except for options whose output shows how this
-// ssh handles tokens. It caches the answer. If ssh is a script, the script's file does not show
-// which program really answers. The key in the cache then also contains the version that this
-// program reports.
+// askDefaults runs ssh -G without a configuration file and caches the answer. It passes a few options that
+// reveal how this ssh handles tokens. If ssh is a wrapper script, the program behind it could change
+// unnoticed, so the cache key also includes the version that ssh reports.
 func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs, version string) (*defaults, error) {
 	key := seen.programKey
 	if key == "" && version != "" {
@@ -223,11 +219,11 @@ func complaint(words, fallback string) string {
 	return strings.Join(lines, "; ")
 }
 
-// maxComplaints is the maximum number of lines from ssh that an error contains.
+// maxComplaints is how many lines of ssh's output are quoted in an error.
 const maxComplaints = 4
 
-// limited stores the first bytes that are written to it and drops the rest. When its limit is
-// reached, it calls full(), unless full is nil.
+// limited is a writer that stores bytes up to a limit and drops the rest. On reaching the limit, it calls
+// full(), if set.
 type limited struct {
 	buf  bytes.Buffer
 	left int

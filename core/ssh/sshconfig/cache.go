@@ -24,8 +24,8 @@ const (
 	abandoned = time.Hour
 )
 
-// Cache stores answers of ssh -G in a private directory, by the digest of everything that they
-// depend on. Several processes can use it at once. The methods do nothing on a nil Cache.
+// Cache stores answers from ssh -G in a private directory, keyed by a digest of their inputs. Several
+// processes can use it at once. The methods do nothing on a nil Cache.
 type Cache struct {
 	dir string
 	now func() time.Time
@@ -83,8 +83,8 @@ func (c *Cache) put(key, text string) error {
 	return c.prune()
 }
 
-// prune removes the oldest answers above the limit, and the temporary files of crashed writers.
-// Another process can do the same at once.
+// prune removes abandoned temporary files and, if the cache is over its limit, the oldest answers. Several
+// processes can prune at the same time.
 func (c *Cache) prune() error {
 	entries, err := os.ReadDir(c.dir)
 	if err != nil {

@@ -14,12 +14,10 @@ import (
 type Chain struct {
 	Jumps  []*Config // nearest first
 	Target *Config
-	// Args has the arguments of a `fleet trust` command for each host in Hops: the host as a
-	// destination, and ssh's flags.
+	// Args holds the `fleet trust` arguments (destination and ssh flags) for each host in Hops.
 	Args [][]string `json:",omitempty"`
-	// Environ and Dir are the person's environment and working directory. They are set only if
-	// there is a ProxyCommand. The process that runs it can have a different environment and
-	// working directory.
+	// Environ and Dir are the person's environment and working directory, in which the ProxyCommand must run
+	// even if another process starts it. They are empty if there is no ProxyCommand.
 	Environ []string `json:",omitempty"`
 	Dir     string   `json:",omitempty"`
 }
@@ -85,9 +83,9 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 	return c, nil
 }
 
-// jumps resolves the hosts of one ProxyJump, and returns the arguments that reach each of them.
-// The parameter f has the flags for the target. Each host after the first is resolved with -J
-// and the hosts before it. As in ssh, its own ProxyJump or ProxyCommand then has no effect.
+// jumps resolves the hosts in hop's ProxyJump, and also returns the `fleet trust` arguments for each. f holds
+// the target's flags. Every host after the first is resolved with its predecessors passed to -J. As in ssh,
+// this overrides the host's own ProxyJump or ProxyCommand.
 func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [][]string, error) {
 	list, err := hop.expander.jumps(hop.ProxyJump)
 	if err != nil {
@@ -101,7 +99,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 	for i, jump := range list {
 		flags := Flags{ConfigFile: f.ConfigFile, Jump: strings.Join(list[:i], ",")}
 		typed := flags
-		typed.Identities = f.Identities // a jump host can use the target's keys (see inherit), so the arguments name these keys
+		typed.Identities = f.Identities // a jump host may use the target's keys (see inherit)
 		args[i] = append([]string{jump}, typed.Args()...)
 		wg.Go(func() { out[i], errs[i] = r.Resolve(ctx, jump, flags) })
 	}

@@ -56,8 +56,8 @@ type Config struct {
 	MACs          []string
 	RekeyLimit    uint64 // in bytes; 0 means the cipher's default
 
-	ConnectTimeout      time.Duration // 0: not configured
-	ServerAliveInterval time.Duration // 0: not configured, or off
+	ConnectTimeout      time.Duration // 0 if not configured
+	ServerAliveInterval time.Duration // 0 if disabled or not configured
 	ServerAliveCountMax int
 
 	dump     dump
@@ -66,7 +66,7 @@ type Config struct {
 	expands  bool // see defaults.expands
 	origin   string
 	warnings []string
-	broken   error // the errors of the options whose values could not be expanded
+	broken   error // any errors from expanding option values
 }
 
 // configOf converts the answer of ssh -G to a Config.
@@ -167,8 +167,7 @@ func (c *Config) list(keyword string) []string {
 	return strings.Split(s, ",")
 }
 
-// maxWait is the maximum of a configured time in seconds. A larger number might not fit a
-// time.Duration.
+// maxWait caps configured durations, in seconds, so that they cannot overflow a time.Duration.
 const maxWait = 7 * 24 * 60 * 60
 
 func (d dump) seconds(keyword string) time.Duration {
@@ -179,9 +178,9 @@ func (d dump) seconds(keyword string) time.Duration {
 	return time.Duration(min(n, maxWait)) * time.Second
 }
 
-// value expands a value that ssh -G prints unexpanded. Since OpenSSH 8.4, ssh expands IdentityAgent
-// and UserKnownHostsFile itself (expands is true). They are then not expanded again, because that
-// would remove percent signs.
+// value expands an option value that ssh -G printed. If "expands" is true (OpenSSH 8.4 and later), ssh has
+// already expanded IdentityAgent and UserKnownHostsFile. A second expansion would remove their percent signs,
+// so it is skipped.
 func (p *expander) value(keyword, s string, expands bool) (string, error) {
 	if isNone(s) {
 		return s, nil
@@ -224,8 +223,8 @@ func (c *Config) HostKeyName() string {
 // String returns the destination as user@host:port.
 func (c *Config) String() string { return c.User + "@" + addr(c.HostName, c.Port) }
 
-// Origin returns a text for -v. It says whether the configuration came from ssh or from the
-// cache, and why ssh's answer was not cached.
+// Origin describes, for -v, whether the configuration came from ssh or from the cache. If ssh's answer could
+// not be cached, the text includes the reason.
 func (c *Config) Origin() string { return c.origin }
 
 // Warnings returns the warnings that ssh printed.

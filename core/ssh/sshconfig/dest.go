@@ -15,9 +15,9 @@ type Destination struct {
 	Port int    // 0 if the person named none
 }
 
-// ParseDestination parses `alias`, `[user@]host[:port]`, `[user@][v6]:port` or
-// `ssh://[user@]host[:port]`. It refuses everything that ssh could interpret as an option, and
-// characters with a meaning for the shell of a ProxyCommand.
+// ParseDestination parses `alias`, `[user@]host[:port]`, `[user@][v6]:port` or `ssh://[user@]host[:port]`. It
+// rejects anything that ssh could read as an option. It also rejects shell metacharacters, because they could
+// end up in a ProxyCommand.
 func ParseDestination(s string) (Destination, error) {
 	bad := func(why string) (Destination, error) {
 		return Destination{}, fault.Usagef("%q is not an SSH destination: %s", s, why)

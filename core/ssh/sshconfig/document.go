@@ -36,10 +36,10 @@ func (c *Config) values(l Line) []string {
 	return values
 }
 
-// oneLine has the keywords whose line is a list of files.
+// oneLine is the set of keywords that list several files on one line.
 var oneLine = map[string]bool{"userknownhostsfile": true, "globalknownhostsfile": true, "revokedhostkeys": true}
 
-// repeated has the keywords that can have several lines.
+// repeated is the set of keywords that can appear on several lines.
 var repeated = map[string]bool{"identityfile": true, "certificatefile": true, "sendenv": true, "setenv": true,
 	"localforward": true, "remoteforward": true, "dynamicforward": true}
 
@@ -54,7 +54,7 @@ func (c *Config) Document() map[string]any {
 		case repeated[l.Keyword] || oneLine[l.Keyword]:
 			list, _ := have.([]string)
 			doc[l.Keyword] = append(list, values...)
-		case there: // an unknown keyword with several lines: join them, so that the type stays the same
+		case there: // an unknown keyword that repeats: join its values, so that the result is still a string
 			doc[l.Keyword] = have.(string) + "\n" + values[0]
 		default:
 			doc[l.Keyword] = values[0]
@@ -63,8 +63,8 @@ func (c *Config) Document() map[string]any {
 	return doc
 }
 
-// supported has the keywords that NotHonoured does not report: fleet uses them, ssh has already
-// applied them, or they would have no effect in fleet.
+// supported is the set of keywords that NotHonoured skips, because fleet implements them, ssh has already
+// applied them, or they are irrelevant to fleet.
 var supported = map[string]bool{
 	"host": true, "hostname": true, "user": true, "port": true,
 	"identityfile": true, "certificatefile": true, "identitiesonly": true, "identityagent": true,
@@ -84,8 +84,7 @@ var supported = map[string]bool{
 	"hashknownhosts": true, "updatehostkeys": true,
 }
 
-// NotHonoured returns the lines that differ from ssh's defaults but that fleet ignores,
-// in ssh's order.
+// NotHonoured returns the options that the person configured but fleet ignores, in ssh's order.
 func (c *Config) NotHonoured() []Line {
 	var out []Line
 	for _, l := range c.dump.lines {
@@ -114,7 +113,7 @@ func (c *Config) Explain() []string {
 		for i, l := range lines {
 			words[i] = strings.TrimSpace(l.Keyword + " " + l.Value)
 		}
-		out = append(out, "fleet ignores these options of its ssh configuration: "+strings.Join(words, "; "))
+		out = append(out, "fleet ignores these ssh options for this host: "+strings.Join(words, "; "))
 	}
 	return out
 }

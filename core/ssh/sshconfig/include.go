@@ -17,10 +17,9 @@ const (
 
 var unquote = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
 
-// line adds the files and variables that one line of the configuration refers to. It ignores quotes
-// and backslashes when it looks for keywords and variables. It can therefore refuse a harmless
-// line, but it misses no Include, no program and no variable. The parameter f is the file that
-// contains the line.
+// line adds to the digest all files and variables that one line of f refers to. It strips quotes and
+// backslashes before looking for keywords and variables. This may disable caching for a harmless line, but it
+// never misses an Include, a program or a variable.
 func (v *inputs) line(line string, in source, f *file) error {
 	bare := strings.TrimLeft(unquote.Replace(line), blank+"=")
 	if bare == "" || bare[0] == '#' {
@@ -30,7 +29,7 @@ func (v *inputs) line(line string, in source, f *file) error {
 	lower := strings.ToLower(bare)
 	switch {
 	case strings.HasPrefix(lower, "identityfile"), strings.HasPrefix(lower, "certificatefile"):
-		return nil // ssh -G prints these file names unexpanded, so no home directory decides the answer
+		return nil // ssh -G prints these names unexpanded, so home directories do not affect the answer
 	case namesOtherHome(bare):
 		return errNotCached("the configuration refers to the home directory of another account")
 	case strings.HasPrefix(lower, "match"):
@@ -57,7 +56,7 @@ func (v *inputs) line(line string, in source, f *file) error {
 	return nil
 }
 
-// variables adds the values of all variables that a text refers to with ${NAME} or $NAME.
+// variables adds to the digest the value of each ${NAME} or $NAME in text.
 func (v *inputs) variables(text string) {
 	for {
 		_, rest, found := strings.Cut(text, "$")
@@ -74,8 +73,8 @@ func (v *inputs) variables(text string) {
 	}
 }
 
-// namesOtherHome reports whether a word of the line starts with ~NAME. The home directory of another
-// account can change without a change of a local file.
+// namesOtherHome reports whether a word in the line starts with ~NAME. Another account's home directory can
+// change even if all local files stay the same.
 func namesOtherHome(line string) bool {
 	for i := 0; i+1 < len(line); i++ {
 		if line[i] == '~' && isVariableRune(rune(line[i+1])) && (i == 0 || strings.IndexByte(blank+"=,", line[i-1]) >= 0) {
@@ -85,8 +84,8 @@ func namesOtherHome(line string) bool {
 	return false
 }
 
-// arguments returns the words after the keyword of a line, as ssh splits them. ok is false if the
-// line does not start with the keyword, written without quotes, or if a quote is not closed.
+// arguments returns the words that follow a line's keyword, split as ssh splits them. ok is false if the line
+// does not start with the unquoted keyword, or has an unclosed quote.
 func arguments(line, keyword string) (words []string, ok bool) {
 	rest := strings.Trim(line, blank)
 	if len(rest) <= len(keyword) || !strings.EqualFold(rest[:len(keyword)], keyword) || !strings.ContainsRune(blank+"=", rune(rest[len(keyword)])) {
@@ -120,8 +119,8 @@ func arguments(line, keyword string) (words []string, ok bool) {
 	return words, true
 }
 
-// programsOf counts the programs in the criteria of a Match line. It returns an error if the
-// criteria depend on more than the arguments, the account and the version of ssh.
+// programsOf counts the exec criteria in a Match line. It returns an error for a criterion that is unknown or
+// depends on the network.
 func programsOf(criteria []string) (programs int, err error) {
 	for i := 0; i < len(criteria); i++ {
 		name, _, hasValue := strings.Cut(strings.ToLower(strings.TrimLeft(criteria[i], "!")), "=")
@@ -143,7 +142,7 @@ func programsOf(criteria []string) (programs int, err error) {
 	return programs, nil
 }
 
-// include adds the files that one argument of an Include line stands for.
+// include adds to the digest all files that match one Include argument.
 func (v *inputs) include(name string, in source) error {
 	if name == "" || strings.Contains(name, `\`) {
 		return errNotCached("the configuration has an Include that fleet cannot read reliably")
@@ -199,9 +198,8 @@ func (v *inputs) anchor(name string, user bool) (string, error) {
 	return home + "/.ssh/" + name, nil
 }
 
-// match returns the files that a pattern stands for. It also adds all names in each directory that
-// it searches, so that every new file there changes the digest. This is necessary because ssh
-// possibly matches names differently.
+// match returns the files that match a pattern. Because ssh may match names differently, it also adds the
+// full listing of each searched directory to the digest, so that any new file invalidates the cache.
 func (v *inputs) match(pattern string) ([]string, error) {
 	found := []string{""}
 	for _, part := range strings.SplitAfter(pattern, "/") {
@@ -270,8 +268,8 @@ func (v *inputs) list(dir string) ([]string, error) {
 	return names, nil
 }
 
-// compareTrace compares the files that ssh has read, according to its own report, with the files
-// that fleet has found. It returns a description of the difference, or "" if there is none.
+// compareTrace compares the files that ssh reports having read with the files that fleet found. It describes
+// the first difference, or returns "" if there is none.
 func (v *inputs) compareTrace(t *trace) string {
 	if t.ran {
 		return "Match exec runs a program"
@@ -309,8 +307,7 @@ func (v *inputs) compareTrace(t *trace) string {
 	return ""
 }
 
-// covers reports whether the digest changes if somebody creates a file that matches the pattern of
-// an Include.
+// covers reports whether creating a file that matches an Include pattern would change the digest.
 func (v *inputs) covers(pattern string) bool {
 	pattern, err := v.anchor(pattern, true)
 	if err != nil {
@@ -331,8 +328,7 @@ func (v *inputs) covers(pattern string) bool {
 	return true
 }
 
-// unchanged reports whether no file has changed between two calls of readInputs. The parameter
-// before is the result of the first call.
+// unchanged reports whether all files have the same stamps as in an earlier result of readInputs.
 func (v *inputs) unchanged(before *inputs) bool {
 	if len(v.stamps) != len(before.stamps) {
 		return false

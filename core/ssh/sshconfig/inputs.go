@@ -22,8 +22,8 @@ import (
 const (
 	// maxDepth is the maximum depth of nested Includes in ssh.
 	maxDepth = 16
-	// maxFiles is the maximum number of configuration files, and of names in a directory. maxFile is
-	// the maximum size of a file in bytes.
+	// maxFiles limits both the number of configuration files and the number of entries in a directory.
+	// maxFile is the maximum file size in bytes.
 	maxFiles = 512
 	maxFile  = 1 << 20
 	// settleTime is how long all files must have been unchanged before an answer is cached. It is
@@ -31,11 +31,11 @@ const (
 	settleTime = 3 * time.Second
 )
 
-// systemFiles decide which libraries ssh loads, which port is the default port of SSH, and where
-// home directories are. Some of these files do not exist on every system.
+// systemFiles determine the libraries that ssh loads, the default SSH port, and the home directories. Not
+// every system has all of these files.
 var systemFiles = []string{"/etc/ld.so.cache", "/etc/ld.so.preload", "/etc/nsswitch.conf", "/etc/passwd", "/etc/services"}
 
-// systemVariables are the beginnings of the names of variables that the libraries of ssh read.
+// systemVariables are name prefixes for the environment variables that ssh's libraries read.
 var systemVariables = []string{"LD_", "DYLD_", "OPENSSL_", "LC_", "LANG", "LOCPATH", "POSIXLY_CORRECT", "HOME="}
 
 // inputs describes everything that an answer of ssh -G depends on.
@@ -43,7 +43,7 @@ type inputs struct {
 	key        string    // the digest of all inputs; "" if the answer must not be cached
 	programKey string    // the digest of the ssh program, the account and the system
 	why        string    // why the answer must not be cached
-	defaults   *defaults // nil: they are not in the cache
+	defaults   *defaults // nil if ssh's defaults are not cached
 
 	files    map[fileID]*file
 	stamps   map[string]stamp // the stamps of all files and directories that were read, by name
@@ -51,7 +51,7 @@ type inputs struct {
 
 	sum       hash.Hash
 	environ   []string
-	reads     int       // how many configuration files were read, with repetitions
+	reads     int       // how many configuration files were read, counting repeats
 	systemDir string    // the directory of the system's configuration
 	tokens    *expander // expands the names of included files
 }
@@ -65,8 +65,8 @@ type fileID [2]uint64
 
 // file is a configuration file.
 type file struct {
-	optional bool // ssh possibly does not read it
-	programs int  // the number of programs in the Match lines of this file
+	optional bool // ssh might not read this file
+	programs int  // how many Match exec criteria the file contains
 	read     bool // ssh has read it
 }
 
@@ -100,7 +100,7 @@ func (v *inputs) add(parts ...string) {
 
 func (v *inputs) digest() string { return hex.EncodeToString(v.sum.Sum(nil)) }
 
-// readInputs reads everything that the answer for a host depends on, and computes the digest of it.
+// readInputs reads and hashes everything that ssh's answer for a host depends on.
 func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 	v := newInputs(r.environ())
 	if r.Cache == nil {
@@ -187,7 +187,7 @@ func (v *inputs) stat(name string) error {
 	return nil
 }
 
-// question adds the arguments of one call of ssh -G and the configuration files to the digest.
+// question adds the ssh -G arguments and the configuration files to the digest.
 func (v *inputs) question(r Resolver, host string, f Flags) error {
 	name, home := account()
 	v.systemDir = "/etc/ssh"
@@ -243,19 +243,19 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 		return err
 	}
 	if v.defaults == nil && v.stamps[system].missing {
-		return errNotCached("it is not known yet where the configuration of the system is")
+		return errNotCached("the location of the system-wide ssh_config is not known yet")
 	}
 	return nil
 }
 
-// source says where a line of configuration is.
+// source describes where a configuration line comes from.
 type source struct {
-	user     bool // in a file of the person, and not of the system
-	optional bool // in a file that ssh possibly does not read
-	depth    int  // how many Includes lead to the file; -1: the line is the value of -o
+	user     bool // the file is part of the person's configuration, not the system's
+	optional bool // ssh might not read the file
+	depth    int  // the Include nesting depth, or -1 for a line given with -o
 }
 
-// file adds a configuration file and the files that it includes.
+// file adds a configuration file, and every file that it includes, to the digest.
 func (v *inputs) file(path string, in source) error {
 	if v.reads++; in.depth > maxDepth || v.reads > maxFiles {
 		return errNotCached("there are too many configuration files")
@@ -277,8 +277,8 @@ func (v *inputs) file(path string, in source) error {
 	return nil
 }
 
-// read returns the content of a file. It adds the content, the owner and the mode to the digest, or
-// the fact that the file is missing.
+// read returns a file's content, and adds the content, owner and mode to the digest. A missing file is
+// recorded in the digest too.
 func (v *inputs) read(path string) ([]byte, error) {
 	if path == "/dev/null" {
 		v.add("empty", path)

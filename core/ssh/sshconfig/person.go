@@ -10,9 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Person contains the environment and the working directory of the process in which a person has
-// started a command. If Resolver.Person is set, ssh runs with them. fleet-host therefore gets the
-// same answer as that process would.
+// Person holds the environment and working directory in which a person ran a command. fleet-host runs ssh
+// with both, so that it gets the same answer as the command itself would.
 type Person struct {
 	Environ []string
 	Dir     string
@@ -26,8 +25,7 @@ func (r Resolver) environ() []string {
 	return os.Environ()
 }
 
-// variable returns the value of a variable in an environment, and whether it is set. If the
-// variable is set twice, the last value counts, as in a new process.
+// variable looks up name in environ. If there are several entries, the last one wins, as in os/exec.
 func variable(environ []string, name string) (value string, set bool) {
 	for i := len(environ) - 1; i >= 0; i-- {
 		if v, ok := strings.CutPrefix(environ[i], name+"="); ok {
@@ -71,7 +69,7 @@ func (r Resolver) program() (string, error) {
 			continue
 		}
 		if !filepath.IsAbs(dir) {
-			return "", fmt.Errorf("cannot read the ssh configuration: PATH finds the ssh program in the working directory (%s)", program)
+			return "", fmt.Errorf("cannot read the ssh configuration: PATH resolves ssh relative to the working directory (%s)", program)
 		}
 		return program, nil
 	}

@@ -5,13 +5,12 @@
 //
 // # Why answers can be cached
 //
-// A start of ssh -G takes 8 ms, which is a large part of the time of a short command. fleet
-// therefore caches the answers. But an outdated answer could lead to another host or use another
-// key. fleet therefore caches an answer only if it knows everything that decides the answer. The
-// key in the cache is a digest of all that. fleet computes the digest again every time it resolves
-// a destination. If anything has changed, the digest is different, and the old answer is not found.
+// Running ssh -G takes 8 ms, which is significant for a short command, so fleet caches the answers. A stale
+// answer could select the wrong host or key, so an answer is cached only if fleet knows all of its inputs.
+// The cache key is a digest of those inputs, recomputed on every lookup. If any input has changed, the lookup
+// misses.
 //
-// These things decide the answer, and are in the digest:
+// The digest covers these inputs:
 //
 //   - the ssh program (path, device, inode, size, times), and the files and variables that its libraries
 //     read, such as /etc/services and LC_ALL
@@ -22,11 +21,10 @@
 //     digest covers all names in each directory that ssh searches.
 //   - the value of every variable that a file or an argument refers to with a $
 //
-// fleet cannot notice changes of some other things that can decide an answer. If an answer depends
-// on one of these, fleet asks ssh each time: the program of a Match exec, the network (Match
-// localnetwork, CanonicalizeHostname), the home directory of another account, and a script with the
-// name ssh. The working directory matters only for relative file names, which are made absolute
-// first.
+// Other inputs can change without fleet noticing: a Match exec program, the network (Match localnetwork,
+// CanonicalizeHostname), another account's home directory, and a wrapper script named ssh. If an answer
+// depends on one of these, fleet asks ssh every time. The working directory matters only for relative file
+// names, which are made absolute first.
 //
 // fleet runs ssh -G with -vvv, so that ssh reports which files it reads. fleet compares this report
 // with its own list of files (inputs.compareTrace). The answer is cached only if ssh read exactly
@@ -91,8 +89,8 @@ func (r Resolver) Resolve(ctx context.Context, dest string, f Flags) (*Config, e
 	return c, c.broken
 }
 
-// Inspect is like Resolve, but its result is only for display. Like ssh -G, it leaves values
-// unchanged that cannot be expanded.
+// Inspect is like Resolve, but its result is only for display. As with ssh -G, a value that cannot be
+// expanded is left unchanged.
 func (r Resolver) Inspect(ctx context.Context, dest string, f Flags) (*Config, error) {
 	return r.resolve(ctx, dest, f, true)
 }

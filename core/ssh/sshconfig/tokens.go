@@ -110,10 +110,9 @@ func (p *expander) tilde(s string) (string, error) {
 	return strings.TrimSuffix(home, "/") + "/" + strings.TrimLeft(rest, "/"), nil
 }
 
-// agent expands IdentityAgent to the path of a socket, or to "" for none. If s is empty or the word
-// SSH_AUTH_SOCK, the path is the value of the variable SSH_AUTH_SOCK. If s is $VAR, the path is the
-// value of VAR. Any other value is a path. Its tokens are expanded, unless ssh has already done
-// that (expanded is true).
+// agent converts an IdentityAgent value to a socket path, or to "" if there is no agent. An empty value and
+// "SSH_AUTH_SOCK" both mean $SSH_AUTH_SOCK, and $VAR is read from the environment. Any other value is a path,
+// whose tokens are replaced unless "expanded" says that ssh has already done so.
 func (p *expander) agent(s string, expanded bool) (string, error) {
 	switch {
 	case s == "" || s == "SSH_AUTH_SOCK":
@@ -156,8 +155,8 @@ func (p *expander) command(s string) (string, error) {
 	return p.expand(s, tokensProxy, false)
 }
 
-// expand replaces the tokens in s, and also ${VAR} if variables is true. It returns an error for a
-// token whose letter is not in tokens.
+// expand replaces the % tokens in s. "tokens" lists the allowed letters; any other letter is an error. If
+// "variables" is true, ${VAR} is replaced too.
 func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 	if !strings.ContainsAny(s, "%$") {
 		return s, nil

@@ -7,11 +7,11 @@ import (
 
 // trace is what `ssh -vvv` reports about the files and programs that it has used for its answer.
 type trace struct {
-	version string   // of ssh and its libraries
-	read    []string // the configuration files, once for each time that ssh read them
+	version string   // the version of ssh and its libraries
+	read    []string // the configuration files that ssh read, including repeats
 	missing []string // the patterns of Includes that match no file
 	ran     bool     // a Match exec ran a program
-	skipped int      // how often ssh did not run the program of a Match exec, because other criteria did not fit
+	skipped int      // how many Match exec programs ssh skipped because other criteria did not match
 }
 
 func parseTrace(words string) *trace {
@@ -42,8 +42,8 @@ func parseTrace(words string) *trace {
 	return t
 }
 
-// cutLevel removes the level from a line of `ssh -vvv`. A line without a level is a message that
-// ssh also prints without -v. For such a line, debug is false.
+// cutLevel removes the "debugN: " prefix from a line of `ssh -vvv`, and reports whether there was one. Lines
+// without the prefix are messages that ssh prints even without -v.
 func cutLevel(line string) (text string, debug bool) {
 	for _, level := range []string{"debug1: ", "debug2: ", "debug3: "} {
 		if text, ok := strings.CutPrefix(line, level); ok {

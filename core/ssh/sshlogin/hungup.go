@@ -19,7 +19,7 @@ var retryWaits = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond,
 // HungUpHint is the hint if the server hung up at every attempt.
 const HungUpHint = "too many logins may be in progress (MaxStartups in its configuration), or the server refuses this address; try again in a moment"
 
-// HungUp is the error if the server hung up before it identified itself. Said is the last line
+// HungUp is the error for a server that hung up before identifying itself. The Said field holds the last line
 // that the server sent.
 type HungUp struct{ Said string }
 
@@ -36,9 +36,8 @@ func (h *HungUp) Error() string {
 // SaysHungUp reports whether a text from another process describes a HungUp.
 func SaysHungUp(words string) bool { return strings.Contains(words, hungUpWords) }
 
-// Retry calls try() until it succeeds, at most five times. It waits between two calls. If
-// hungUp(err) returns false for an error, Retry returns this error at once. Otherwise it calls
-// again(err) before the next call of try().
+// Retry calls try() up to five times, pausing between attempts. It retries only errors for which hungUp()
+// returns true, and passes each such error to again() before the next attempt.
 func Retry(ctx context.Context, try func() error, hungUp func(error) bool, again func(error)) error {
 	for _, wait := range retryWaits {
 		err := try()
@@ -86,8 +85,8 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// HungUp returns an error if the server hung up before it identified itself, and nil otherwise. The
-// caller passes the error of the handshake.
+// HungUp examines a handshake error. It returns a *HungUp if the server hung up before identifying itself,
+// and nil otherwise.
 func (c *Conn) HungUp(err error) *HungUp {
 	c.mu.Lock()
 	defer c.mu.Unlock()

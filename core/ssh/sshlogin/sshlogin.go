@@ -1,9 +1,8 @@
 // Package sshlogin logs in to an SSH server with public keys. It decides which key is
 // offered next, and describes refusals.
 //
-// The SSH connection to a machine uses this package in the host process, and the transport through
-// jump hosts uses it in a plugin. The package knows nothing about configurations or where keys come
-// from.
+// fleet uses this package to log in to machines, and the proxyjump plugin uses it to log in to jump hosts.
+// The package knows nothing about configurations or where keys come from.
 package sshlogin
 
 import (
@@ -34,8 +33,7 @@ type Login struct {
 	refusal Refusal
 }
 
-// Refusal describes how a server refused a login. It is in the error chain of the
-// handshake.
+// Refusal describes how a server refused a login. The handshake error wraps it.
 type Refusal struct {
 	// Methods are the methods that the server accepts, by their names in RFC 4252.
 	Methods []string
@@ -43,8 +41,7 @@ type Refusal struct {
 	Partial bool
 	// Keys is the number of keys that could be offered.
 	Keys int
-	// Unsigned are the errors of keys that the server would have accepted but that did
-	// not sign.
+	// Unsigned holds the signing errors for keys that the server would have accepted.
 	Unsigned []error
 }
 
@@ -63,8 +60,8 @@ func (r *Refusal) Error() string {
 	return s
 }
 
-// Next returns the next method to try. If a key does not sign, for example because
-// nobody touched it, the keys after it are still tried.
+// Next returns the next method to try. If signing fails, for example because nobody touched a hardware key,
+// the remaining keys are still tried.
 func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	l.refusal.Methods = c.AllowedMethods
 	if n := len(c.PartialSuccessMethods); n > l.partial {
@@ -134,7 +131,7 @@ func (t *tracked) SignWithAlgorithm(rand io.Reader, data []byte, algorithm strin
 	return sig, err
 }
 
-// TooMany is the text with which OpenSSH's server hangs up after too many keys.
+// TooMany is the disconnect message that sshd sends after being offered too many keys.
 const TooMany = "Too many authentication failures"
 
 // TooManyKeys reports whether the server hung up because it was offered too many keys.

@@ -99,11 +99,10 @@ const (
 // MaxPayload is the longest payload of a frame, in bytes.
 const MaxPayload = 64 << 10
 
-// MaxData is the most data in one Stdin, Stdout or Stderr frame, in bytes.
+// MaxData is the maximum number of data bytes in one Stdin, Stdout or Stderr frame.
 const MaxData = 32 << 10
 
-// Window limits the input that a client has sent but the session host has not acknowledged yet, in
-// bytes.
+// Window is the maximum number of unacknowledged input bytes that a client may have in flight.
 const Window = 256 << 10
 
 const headerLen = 5
@@ -113,17 +112,17 @@ const DataRoom = headerLen + 8
 
 // AttachRequest is the payload of Attach.
 type AttachRequest struct {
-	// From is the output offset to start at. 0: all output that still exists. -1: only
-	// new output.
+	// From is the output offset to start at. Use 0 for all output that still exists, or -1 for new output
+	// only.
 	From int64 `json:"from"`
-	// Writer identifies this client's input after a reconnect: 1 to 32 characters.
-	// Empty: this client sends no input.
+	// Writer is an ID of 1 to 32 characters that identifies this client's input across reconnects. It is
+	// empty if the client sends no input.
 	Writer string `json:"writer,omitempty"`
-	// Client identifies this client after a reconnect: 1 to 32 characters. A new connection with
-	// the same Client closes the previous one, because the session host has possibly not noticed
-	// yet that the previous one is lost. Empty: no other connection is closed.
+	// Client is an optional ID of 1 to 32 characters that identifies this client across reconnects. When the
+	// same ID attaches again, the session host closes the previous connection, whose loss it may not have
+	// noticed.
 	Client string `json:"client,omitempty"`
-	Rows   uint16 `json:"rows,omitempty"` // size of the client's terminal, in characters; 0: unknown
+	Rows   uint16 `json:"rows,omitempty"` // the client's terminal size in characters, or 0 if unknown
 	Cols   uint16 `json:"cols,omitempty"`
 }
 
@@ -135,8 +134,8 @@ type AttachedAnswer struct {
 	End     int64  `json:"end"`             // the offset after the newest output
 	Stdin   int64  `json:"stdin"`           // the session host has received this Writer's input up to this offset
 	PTY     bool   `json:"pty,omitempty"`   // the command has a terminal
-	Input   bool   `json:"input,omitempty"` // the command gets the input of clients
-	// AckEvery is the number of bytes of output after which the client has to send an Ack. 0:
+	Input   bool   `json:"input,omitempty"` // clients can write to the command's standard input
+	// AckEvery is how many bytes of output the client may receive before it must send an Ack. 0 means
 	// MaxData.
 	AckEvery int64 `json:"ack_every,omitempty"`
 }
@@ -144,7 +143,7 @@ type AttachedAnswer struct {
 // InfoAnswer is the payload of Info.
 type InfoAnswer struct {
 	State   string `json:"state"`   // wire.SessionRunning or SessionExited
-	PID     int    `json:"pid"`     // the process ID of the command; 0: the command does not run
+	PID     int    `json:"pid"`     // the command's process ID, or 0 if it is not running
 	Clients int    `json:"clients"` // attached clients
 	Oldest  int64  `json:"oldest"`  // the offset of the oldest output that still exists
 	End     int64  `json:"end"`     // the offset after the newest output

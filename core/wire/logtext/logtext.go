@@ -20,8 +20,8 @@ func Tail(text []byte, n int) []byte {
 	return text[from:]
 }
 
-// Pack compresses the newest whole lines of text that fit into wire.MaxLog. truncated reports
-// whether older lines are missing.
+// Pack compresses as many of the newest complete lines as fit into wire.MaxLog bytes. It also reports whether
+// it dropped older lines.
 func Pack(text []byte) (packed []byte, truncated bool) {
 	// UTF-8 of this size always shrinks, so the compressed form fits into wire.MaxLog too.
 	text = bytes.ToValidUTF8(text[:bytes.LastIndexByte(text, '\n')+1], []byte("?"))
