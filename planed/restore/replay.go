@@ -13,14 +13,13 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// chain reads the entries of an audit log in order. It verifies that they continue
-// the audit log in the backup, and collects the entries that the backup does not
-// have.
+// chain reads the entries of an audit log in order. It verifies that they continue the audit log in
+// the backup.
 type chain struct {
-	head    wire.AuditHead // last entry of the backup at first, then the last entry that was read
-	met     bool           // the last entry of the backup was found in the log
-	at      *wire.Time
-	entries []wire.AuditEntry
+	head  wire.AuditHead // last entry of the backup at first, then the last entry that was read
+	met   bool           // the last entry of the backup was found in the log
+	at    *wire.Time
+	apply func(wire.AuditEntry) error // gets each verified entry that the backup does not have
 }
 
 func (c *chain) add(e wire.AuditEntry) error {
@@ -41,8 +40,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 		return err
 	}
 	c.head, c.at = head, new(wire.Time(e.At))
-	c.entries = append(c.entries, e)
-	return nil
+	return c.apply(e)
 }
 
 // target is the part of the store that a replay changes.

@@ -24,7 +24,8 @@ func FuzzChain(f *testing.F) {
 		if n := int(from) % (len(entries) + 1); n > 0 {
 			start = audit.Head(entries[n-1])
 		}
-		c := chain{head: start}
+		var applied []wire.AuditEntry
+		c := chain{head: start, apply: func(e wire.AuditEntry) error { applied = append(applied, e); return nil }}
 		list := append([]wire.AuditEntry(nil), entries...)
 		e := &list[int(which)%len(list)]
 		e.Seq, e.Action = seq, action
@@ -37,7 +38,7 @@ func FuzzChain(f *testing.F) {
 			}
 		}
 		want := start
-		for _, e := range c.entries {
+		for _, e := range applied {
 			next, err := audit.Next(want, e)
 			if err != nil {
 				t.Fatal(err)

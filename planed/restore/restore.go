@@ -27,6 +27,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -47,7 +48,6 @@ import (
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/store"
 )
 
 // FormerFile is the name of the store that was replaced.
@@ -215,12 +215,6 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 		age := o.Now().Sub(at).Seconds()
 		r.BackupAt, r.AgeS = wire.TimeOf(at), &age
 	}
-	var entries []wire.AuditEntry
-	if !o.Accept {
-		if entries, err = o.read(ctx, st, r); err != nil {
-			return err
-		}
-	}
 	v, err := st.Unmark(ctx, actor, o.Now())
 	if err != nil {
 		return err
@@ -229,37 +223,40 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 	if o.Accept {
 		return nil
 	}
-	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}}
-	for _, e := range entries {
-		if err := p.apply(ctx, e); err != nil {
-			return fmt.Errorf("cannot apply audit entry %d again: %w", e.Seq, err)
-		}
-	}
-	return p.name(ctx)
+	return o.replay(ctx, st, r)
 }
 
-// read returns the entries that follow the last one of the backup. It verifies that
-// each entry follows the previous one.
-func (o Options) read(ctx context.Context, st store.Auditor, r *Report) ([]wire.AuditEntry, error) {
+// replay applies the entries that follow the last one of the backup, while it reads them. If the log
+// turns out to be broken, only the temporary copy of the backup has changed.
+func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	f, err := os.Open(o.Audit)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the audit log: %w", err)
+		return fmt.Errorf("cannot read the audit log: %w", err)
 	}
 	defer f.Close()
 	refuse := func(format string, args ...any) error {
 		return fault.New(fault.Refused, "audit_broken", "%s: "+format, append([]any{o.Audit}, args...)...).
 			WithHint("use a complete copy of the audit log: the file of planed serve --audit-sink, or the output of fleet audit --jsonl")
 	}
-	c := chain{head: r.Head}
-	if err := audit.Read(f, c.add); err != nil {
-		return nil, refuse("%s", err)
+	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
+	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}}
+	var failed error
+	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
+		r.Replayed.Entries++
+		failed = cmp.Or(ctx.Err(), p.apply(ctx, e))
+		return failed
+	}}
+	switch err := audit.Read(f, c.add); {
+	case failed != nil:
+		return fmt.Errorf("cannot apply audit entry %d again: %w", c.head.Seq, failed)
+	case err != nil:
+		return refuse("%s", err)
 	}
 	if !c.met {
-		return nil, refuse("entry %d is missing, which is the last entry in the backup", r.Head.Seq)
+		return refuse("entry %d is missing, which is the last entry in the backup", r.Head.Seq)
 	}
-	r.Replayed = &Replayed{Until: c.head, At: c.at, Entries: len(c.entries), Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{},
-		Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
-	return c.entries, ctx.Err()
+	r.Replayed.Until, r.Replayed.At = c.head, c.at
+	return cmp.Or(ctx.Err(), p.name(ctx))
 }
 
 // place renames the copy to the store. It keeps the previous store as FormerFile.
