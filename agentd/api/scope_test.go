@@ -53,7 +53,7 @@ func newScopeTest(t *testing.T) *scopeTest {
 		if err := os.MkdirAll(filepath.Join(s.Sessions.Dir, id), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		a.put(filepath.Join(s.Sessions.Dir, id, "record"), `{"id":"`+id+`","workspace":"`+name+`"}`)
+		a.put(filepath.Join(s.Sessions.Dir, id, "record"), `{"id":"`+id+`","argv":["make","private"],"workspace":"`+name+`"}`)
 		a.sessionOf[name] = id
 	}
 	a.put(dir+"/secret", "secret")
@@ -219,5 +219,15 @@ func TestRemovingWorkspaceRevokesItsTokens(t *testing.T) { // R31
 	}
 	if w := a.ask(a.all, "GET", wire.PathStatus, ""); w.Code != 200 {
 		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+func TestOnlyFullTokenSeesArguments(t *testing.T) { // R33
+	a := newScopeTest(t)
+	for _, path := range []string{wire.PathSessions, wire.PathSessions + "/" + a.sessionOf["mine"]} {
+		full, scoped := a.ask(a.all, "GET", path, ""), a.ask(a.mine, "GET", path, "")
+		if !strings.Contains(full.Body.String(), "private") || scoped.Code != 200 || strings.Contains(scoped.Body.String(), "private") {
+			t.Errorf("%s: the full token gets %s, the token for a workspace %s", path, full.Body, scoped.Body)
+		}
 	}
 }

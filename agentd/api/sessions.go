@@ -27,10 +27,19 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 	for _, one := range list {
 		one.Schema = ""
 		if scope := scopeOf(r); scope == "" || scope == one.Workspace {
-			own = append(own, one)
+			own = append(own, visible(r, one))
 		}
 	}
 	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own})
+}
+
+// visible returns the part of a session that the caller may see. Only the owner of the account sees
+// arguments. A token for one workspace can belong to another person.
+func visible(r *http.Request, s wire.Session) wire.Session {
+	if scopeOf(r) != "" {
+		s.Argv, s.ArgvCut = nil, false
+	}
+	return s
 }
 
 func (s *Server) showSession(w http.ResponseWriter, r *http.Request) error {
@@ -41,7 +50,7 @@ func (s *Server) showSession(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return sessionError(err)
 	}
-	return answer(w, one)
+	return answer(w, visible(r, *one))
 }
 
 // mayReach returns an error if the token does not give access to the session. The error is the same
@@ -109,7 +118,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return sessionError(err)
 	}
-	return answerWith(w, http.StatusCreated, one)
+	return answerWith(w, http.StatusCreated, visible(r, *one))
 }
 
 // checkDraining refuses to start a session while the machine drains. It accepts a repeated request
@@ -141,7 +150,7 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return sessionError(err)
 	}
-	return answer(w, one)
+	return answer(w, visible(r, *one))
 }
 
 func sessionError(err error) error {

@@ -81,6 +81,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Socket: filepath.Join(m.Run, id+".sock"), Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
+	if o.ID == "" {
+		rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
+	}
 	cfg.Input, cfg.TimeoutS = o.Input, o.Timeout.Seconds()
 	cfg.ID, cfg.Socket, cfg.Token = id, rec.Socket, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))

@@ -56,6 +56,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	m.exited.Store(&ended)
 	out = slices.DeleteFunc(out, func(s wire.Session) bool { return s.ID == "" })
 	slices.SortFunc(out, func(a, b wire.Session) int { return b.StartedAt.Compare(a.StartedAt.Time) })
+	shortenList(out)
 	return out, nil
 }
 

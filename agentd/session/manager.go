@@ -87,11 +87,13 @@ type Manager struct {
 	closed     chan struct{} // see closedChan
 }
 
-// record is the content of the file "record" in a session's directory. It contains neither
-// the arguments nor the environment of the command.
+// record is the content of the file "record" in a session's directory. It never contains the
+// environment of the command, or the arguments of an order. Older agents ignore unknown fields.
 type record struct {
 	ID              string    `json:"id"`
 	Argv0           string    `json:"argv0"`
+	Argv            []string  `json:"argv,omitempty"` // see shownArgv
+	ArgvCut         bool      `json:"argv_cut,omitempty"`
 	Workspace       string    `json:"workspace,omitempty"`
 	StartedAt       wire.Time `json:"started_at"`
 	PTY             bool      `json:"pty"`
@@ -142,7 +144,7 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
-		Order: r.Order, Argv0: r.Argv0, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+		Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	if e, err := shim.ReadExit(dir); err == nil {
 		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
 		s.UptimeS = e.At.Sub(r.StartedAt.Time).Seconds()
