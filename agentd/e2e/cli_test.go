@@ -195,14 +195,14 @@ func TestSessionCommands(t *testing.T) { // R34
 	if exit != 0 || !strings.HasPrefix(id, "s_") {
 		t.Fatal(exit, out, errOut)
 	}
-	out, _, exit = m.fleet("", "sessions", "box")
-	if exit != 0 || !strings.Contains(out, id) || !strings.Contains(out, "running") {
+	m.fleet("", "workspace", "create", "box", "task")
+	m.fleet("", "exec", "box", "-w", "task", "--", "echo", "ended")
+	if out, _, exit = m.fleet("", "sessions", "box"); exit != 0 || !strings.Contains(out, " task       echo ended\n") {
 		t.Fatal(exit, out)
 	}
-	for line := range strings.Lines(out) {
-		if len(line) > 81 {
-			t.Errorf("%d columns: %q", len(line), line)
-		}
+	out, _, exit = m.fleet("", "sessions", "box", "--running")
+	if exit != 0 || !strings.Contains(out, id+"  running") || !strings.Contains(out, "sh -c 'echo one; sleep 1000; echo two'") || strings.Contains(out, "ended") {
+		t.Fatal(exit, out)
 	}
 	if _, _, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "1s"); exit != 8 {
 		t.Fatalf("exit %d after the timeout of a drain", exit)

@@ -85,6 +85,8 @@ echo "== checks of 100,000 machines, compared with a no-op handler"
 go run ./contrib/planebench
 echo "== the same with 100,000 waiting orders"
 go run ./contrib/planebench -orders
+echo "== lists of 20,000 machines"
+go run ./contrib/bench/lists -bin "$bin"
 echo "== at the default interval: the start of an order, and the idle agent compared with the released one"
 go test ./contrib/moving -run '^$' -bench 'OrderStart|IdleAgent' -benchtime 5x -timeout 20m
 

@@ -103,10 +103,18 @@ func (w *world) checkAccountsSeparated(h *lab.Host, danaDir, erinDir string) { /
 	if out := w.must("fleet", "sessions", "--json", "box-2"); strings.Contains(out, s.ID) {
 		t.Errorf("box-2 lists a session of the other account: %s", out)
 	}
+	if out := w.must("fleet", "sessions", "--running", "box-1"); !strings.Contains(out, "sh -c 'sleep 600; : $SECRET'") {
+		t.Errorf("dana does not see the whole command: %s", out)
+	}
 	one, two := w.show("box-1"), w.show("box-2")
 	if one.ID == two.ID {
 		t.Fatal("two accounts have the same machine record")
 	}
+	w.must("fleet", "rename", two.ID, "box-1")
+	if out := w.must("fleet", "ls", "box-1"); !strings.Contains(out, one.ID[:10]+"  dana\n") || !strings.Contains(out, two.ID[:10]+"  erin\n") {
+		t.Errorf("the table does not tell two accounts with one name apart: %s", out)
+	}
+	w.must("fleet", "rename", two.ID[:10], "box-2")
 	w.fails(9, two.ID, append([]string{"host", "link", one.ID}, w.dest(h, "erin")...)...)
 	if r := w.run("fleet", "exec", "box-1", "--", "id", "-un"); r.out != "dana\n" {
 		t.Errorf("box-1 does not run commands as dana after the refused link: %s", r)

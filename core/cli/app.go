@@ -19,7 +19,7 @@ func Main(args []string, std command.IO, version string) int {
 	whole := func() *command.App { return App(std.Getenv, version) }
 	app.Commands = append(app.Commands, command.ManualCommand(whole, "1"),
 		command.CompleteCommand(whole, command.Completer{Values: completeValues, External: completeExternal}))
-	return app.Main(args, std)
+	return app.Main(orGreeting(args), std)
 }
 
 // App describes fleet as people see it, with the commands of both fleet-front and fleet-host.
@@ -38,7 +38,7 @@ func Commands(version string) []*command.Command {
 	return slices.Concat([]*command.Command{
 		loginCommand(), logoutCommand(), whoamiCommand(), webCommand(),
 		testCommand(), trustCommand(), installCommand(), approveCommand(), denyCommand(), updateCommand(), rollbackCommand(), uninstallCommand(),
-		lsCommand(), showCommand(), waitCommand(), hostCommand(), renameCommand(), labelCommand(), rotateCommand(), drillCommand(), transferCommand(), deleteCommand(),
+		overviewCommand(), lsCommand(), showCommand(), waitCommand(), hostCommand(), renameCommand(), labelCommand(), rotateCommand(), drillCommand(), transferCommand(), deleteCommand(),
 		proxyCommand(), sshConfigCommand(),
 	}, DataPath(overLinks()), []*command.Command{
 		signersCommand(), auditCommand(), tokenCommand(), personCommand(),

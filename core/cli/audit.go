@@ -53,25 +53,11 @@ func auditList(ctx context.Context, c *command.Call) error {
 				f.Machine = m.ID
 			}
 		}
-		if c.Bool("jsonl") {
-			_, err := p.EachEntry(ctx, f, func(e wire.AuditEntry, _ int) error { return c.Print(e) })
-			return err
+		out := newLongList(c, auditGrid)
+		begin := func(head wire.AuditHead) {
+			out.head = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
 		}
-		a, err := p.Audit(ctx, f)
-		if err != nil {
-			return err
-		}
-		switch {
-		case c.Bool("json"):
-			if a.Schema = wire.SchemaAudit; a.Entries == nil {
-				a.Entries = []wire.AuditEntry{}
-			}
-			return c.Print(a)
-		case len(a.Entries) == 0:
-			c.Notef("no entries")
-			return nil
-		}
-		return auditGrid(a.Entries).write(screenOf(c))
+		return out.end(p.EachEntryUpToHead(ctx, f, begin, out.add), "no entries")
 	})
 }
 

@@ -141,7 +141,7 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 				return errors.New("only the other process can read --" + flag)
 			}
 		}
-		if cmd.Args != "" && len(c.Args) == 0 {
+		if cmd.Args != "" && cmd.Args != lsArgs && len(c.Args) == 0 {
 			return errors.New("several machines are selected")
 		}
 		return run(ctx, c)

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -43,26 +45,43 @@ MACHINE must be an exact ID or name. --all and selectors require --yes.`,
 			if err != nil {
 				return err
 			}
-			links := KnownLinks(p)
+			links, _ := linksByMachine(c) // without links, only the advice is less exact
 			var deleted sync.Map
 			err = sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 				if _, err := client.Delete(ctx, o.ID); err != nil {
 					return fanout.Outcome{}, err
 				}
 				deleted.Store(o.ID, true)
-				_, err := p.RemoveLink(ctx, o.ID)
 				return fanout.Outcome{Words: "deleted", Show: func(c *command.Call) error {
 					_, err := c.Stdout.Printf("%s  %s  deleted\n", o.ID, o.Name)
 					return err
-				}}, err
+				}}, nil
 			}, nil)
-			for _, m := range machines {
-				if _, ok := deleted.Load(m.ID); ok && !c.WantsJSON() {
-					c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
+			machines = slices.DeleteFunc(machines, func(m fanout.Machine) bool { _, ok := deleted.Load(m.ID); return !ok })
+			unlinkErr := unlinkDeleted(ctx, p, machines)
+			if !c.WantsJSON() {
+				for _, m := range machines {
+					c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall([]operator.Link{links[m.ID]}, m.ID))
 				}
 			}
-			return err
+			return cmp.Or(unlinkErr, err)
 		}}
+}
+
+// unlinkDeleted removes the links of deleted machines with one write, also after an interrupt. If fleet
+// is killed before that, the links stay, as they do when somebody else deletes a machine.
+func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Machine) error {
+	if len(machines) == 0 {
+		return nil
+	}
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	if err := p.RemoveLinks(ctx, ids); err != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).WithHint("fleet host unlink MACHINE")
+	}
+	return nil
 }
 
 // howToUninstall says how to remove the agent of a deleted machine.

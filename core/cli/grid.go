@@ -63,6 +63,15 @@ type grid struct {
 	head []string
 	flex []int
 	rows [][]cell
+	// above has the widths of the columns if the grid continues a printed table. It then has no head.
+	above []int
+}
+
+// follow makes the grid continue a table, unless the grid has additional columns. previous can be nil.
+func (t *grid) follow(previous *grid) {
+	if previous != nil && len(previous.head) >= len(t.head) {
+		t.head, t.above = previous.head, previous.widths(anyWidth)
+	}
 }
 
 // add adds a row, and makes the text of its cells safe to print.
@@ -87,10 +96,13 @@ const gap = 2
 func (t *grid) widths(limit int) []int {
 	widths := make([]int, len(t.head))
 	total := gap * (len(t.head) - 1)
+	copy(widths, t.above)
 	for i, h := range t.head {
-		widths[i] = len(h)
+		widths[i] = max(widths[i], len(h))
 		for _, r := range t.rows {
-			widths[i] = max(widths[i], utf8.RuneCountInString(r[i].text))
+			if i < len(r) {
+				widths[i] = max(widths[i], utf8.RuneCountInString(r[i].text))
+			}
 		}
 		total += widths[i]
 	}
@@ -128,7 +140,9 @@ func (t *grid) write(s screen) error {
 		}
 		b.WriteByte('\n')
 	}
-	line(words(t.head...))
+	if t.above == nil {
+		line(words(t.head...))
+	}
 	for _, r := range t.rows {
 		line(r)
 	}

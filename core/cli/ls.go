@@ -17,8 +17,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+const lsArgs = "[MACHINE…]"
+
 func lsCommand() *command.Command {
-	return &command.Command{Name: "ls", Group: groupMachine, Summary: "list the machines that the plane knows",
+	return &command.Command{Name: "ls", Group: groupMachine, Args: lsArgs, Max: -1, Summary: "list the machines that the plane knows",
 		Help: `PRESENCE says whether the plane has heard from the machine recently. LIFECYCLE says whether
 its agent runs. READINESS says whether something blocks work.
 
@@ -26,13 +28,16 @@ A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot,
 update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
 
 -o wide adds the rounded capacity from the last check, the agent's version, the account and host of
-your link, and the labels. --sort puts the machine with the most room first.`,
+your link, and the labels. --sort puts the machine with the most room first.
+
+MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
+the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: append(append(command.JSONFlags(true), fanout.SelectFlags()...),
 			&ufcli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` of the table: wide adds more columns"},
 			&ufcli.StringFlag{Name: "sort", Value: "name", Usage: "sort by `KEY`: " + sortKeys},
 			&ufcli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "keep the list up to date; with --jsonl, print each change"}),
 		Run: func(ctx context.Context, c *command.Call) error {
-			f, err := fanout.Filter(c)
+			f, err := listFilter(c)
 			if err != nil {
 				return err
 			}
@@ -44,19 +49,23 @@ your link, and the labels. --sort puts the machine with the most room first.`,
 				return err
 			}
 			return onPlane(c, func(p *planeclient.Client) error {
+				fetch := func(ctx context.Context) (wire.Machines, error) { return p.Machines(ctx, f) }
+				if len(c.Args) > 0 {
+					fetch = (&namedMachines{call: c, plane: p}).fetch
+				}
 				if c.Bool("watch") {
-					return watchMachines(ctx, c, view, func(ctx context.Context) (wire.Machines, error) { return p.Machines(ctx, f) })
+					return watchMachines(ctx, c, view, fetch)
 				}
-				if c.Bool("jsonl") && view.room == nil {
-					return streamMachines(ctx, c, p, f)
-				}
-				list, err := p.Machines(ctx, f)
-				if err != nil {
-					return err
-				}
-				noteRefused(c, list)
-				view.sort(list.Machines)
-				return printMachines(c, view, list)
+				return printMachines(c, view, func(each func(wire.Machines) error) error {
+					if len(c.Args) == 0 {
+						return p.EachPage(ctx, f, each)
+					}
+					list, err := fetch(ctx)
+					if err != nil {
+						return err
+					}
+					return each(list)
+				})
 			})
 		}}
 }
@@ -69,67 +78,34 @@ func noteRefused(c *command.Call, list wire.Machines) {
 	}
 }
 
-// sortMemory limits the memory for machines that ls --jsonl sorts by name, in bytes. This is enough
-// for about 100,000 machines.
-const sortMemory = 256 << 20
-
-// streamMachines prints one line for each machine, sorted by name. If there are too many machines to
-// sort, it prints them in the order of the plane.
-func streamMachines(ctx context.Context, c *command.Call, p *planeclient.Client, f wire.MachineFilter) error {
-	var held []wire.Machine
-	room := sortMemory
-	flush := func() error {
-		planeclient.SortMachines(held)
-		for _, m := range held {
-			if err := printMachine(c, m); err != nil {
+// printMachines prints the pages of a list while they arrive.
+func printMachines(c *command.Call, view listView, pages func(each func(wire.Machines) error) error) error {
+	out := newLongList(c, view.grid)
+	sorter := &roomSorter{view: view, dir: c.Getenv("TMPDIR")}
+	defer sorter.close()
+	add := out.add
+	if view.room != nil {
+		add = sorter.add
+	}
+	err := pages(func(page wire.Machines) error {
+		if out.head == nil {
+			noteRefused(c, page)
+			out.head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
+		}
+		for i := range page.Machines {
+			if out.lines {
+				page.Machines[i].Schema = wire.SchemaMachine
+			}
+			if err := add(&page.Machines[i]); err != nil {
 				return err
 			}
-		}
-		held = nil
-		return nil
-	}
-	list, err := p.EachMachine(ctx, f, func(m wire.Machine, memory int) error {
-		if room <= 0 {
-			return printMachine(c, m)
-		}
-		held = append(held, m)
-		if room -= memory; room <= 0 {
-			return flush()
 		}
 		return nil
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = sorter.each(out.add)
 	}
-	noteRefused(c, list)
-	return flush()
-}
-
-func printMachine(c *command.Call, m wire.Machine) error {
-	m.Schema = wire.SchemaMachine
-	return c.Print(m)
-}
-
-func printMachines(c *command.Call, view listView, list wire.Machines) error {
-	switch {
-	case c.Bool("jsonl"):
-		for _, m := range list.Machines {
-			if err := printMachine(c, m); err != nil {
-				return err
-			}
-		}
-		return nil
-	case c.Bool("json"):
-		if list.Machines == nil {
-			list.Machines = []wire.Machine{}
-		}
-		list.Schema = wire.SchemaMachines
-		return c.Print(list)
-	case len(list.Machines) == 0:
-		c.Notef("no machines")
-		return nil
-	}
-	return view.grid(list.Machines).write(screenOf(c))
+	return out.end(err, "no machines")
 }
 
 func machineGrid(machines []wire.Machine) *grid {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"sync"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -14,11 +15,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listView holds the sort order and the columns of fleet ls. The zero value is the default.
+// listView holds the sort order and the columns of fleet ls.
 type listView struct {
 	room  func(*wire.Capacity) float64 // the machine with the highest value comes first; nil: sort by name
 	wide  bool
-	links map[string]operator.Link // by machine ID; only for the wide table
+	links func() (map[string]operator.Link, error) // by machine ID; the first call reads the file
 }
 
 const sortKeys = "name, free-memory, free-disk, cpus or load"
@@ -35,6 +36,7 @@ var rooms = map[string]func(*wire.Capacity) float64{
 func listViewOf(c *command.Call) (listView, error) {
 	room, known := rooms[c.String("sort")]
 	v := listView{room: room, wide: c.String("output") == "wide"}
+	v.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
 	switch {
 	case !known:
 		return v, fault.Usagef("--sort must be %s, not %q", sortKeys, c.String("sort"))
@@ -45,16 +47,27 @@ func listViewOf(c *command.Call) (listView, error) {
 	case c.WantsJSON():
 		return v, fault.Usagef("-o wide is a table, so it does not work with --json or --jsonl")
 	}
+	_, err := v.links()
+	return v, err
+}
+
+func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 	p, err := operator.CurrentPlane(c)
 	if err != nil {
-		return v, err
+		return nil, err
 	}
 	links, err := p.Links()
-	v.links = make(map[string]operator.Link, len(links))
+	by := make(map[string]operator.Link, len(links))
 	for _, l := range links {
-		v.links[l.Machine] = l
+		by[l.Machine] = l
 	}
-	return v, err
+	return by, err
+}
+
+// link returns the link of a machine, or the zero value.
+func (v listView) link(id string) operator.Link {
+	links, _ := v.links() // listViewOf reports the error if the person asked for the links
+	return links[id]
 }
 
 // sort puts machines without a capacity last. Equal machines are sorted by name.
@@ -63,25 +76,53 @@ func (v listView) sort(machines []wire.Machine) {
 	if v.room == nil {
 		return
 	}
-	room := func(c *wire.Capacity) float64 {
-		if c == nil {
-			return math.Inf(-1)
-		}
-		return v.room(c)
+	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(v.roomOf(&b), v.roomOf(&a)) })
+}
+
+func (v listView) roomOf(m *wire.Machine) float64 {
+	if m.Capacity == nil {
+		return math.Inf(-1)
 	}
-	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(room(b.Capacity), room(a.Capacity)) })
+	return v.room(m.Capacity)
 }
 
 func (v listView) grid(machines []wire.Machine) *grid {
 	g := machineGrid(machines)
-	if !v.wide {
-		return g
+	extend := func(values func(wire.Machine) []string, head ...string) {
+		g.head = append(g.head, head...)
+		for i, m := range machines {
+			for _, text := range values(m) {
+				g.rows[i] = append(g.rows[i], cell{text: clean(text)})
+			}
+		}
 	}
-	wide := &grid{head: append(g.head, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")}
-	for i, m := range machines {
-		wide.add(append(g.rows[i], words(v.wideColumns(m)...)...)...)
+	if v.wide {
+		g.flex = nil
+		extend(v.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
 	}
-	return wide
+	if shareName(machines) {
+		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
+		if !v.wide {
+			extend(func(m wire.Machine) []string { return []string{cmp.Or(v.link(m.ID).Account, "-")} }, "ACCOUNT")
+		}
+	}
+	return g
+}
+
+// shortID is how many characters of an ID a table shows. They hold 40 random bits.
+const shortID = 10
+
+// shareName reports whether two machines have the same name, as the accounts of one host do.
+func shareName(machines []wire.Machine) bool {
+	seen := make(map[string]bool, len(machines))
+	for i := range machines {
+		name := machines[i].Name
+		if seen[name] {
+			return true
+		}
+		seen[name] = name != ""
+	}
+	return false
 }
 
 // wideColumns returns the values that -o wide adds. An unknown value is "-".
@@ -90,7 +131,7 @@ func (v listView) wideColumns(m wire.Machine) []string {
 	if c := m.Capacity; c != nil {
 		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), byteSize(c.MemoryBytes), byteSize(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
 	}
-	link := v.links[m.ID]
+	link := v.link(m.ID)
 	out = append(out, m.Agent.Version, link.Account, link.Host, pairs(m.Labels))
 	for i := range out {
 		out[i] = cmp.Or(out[i], "-")

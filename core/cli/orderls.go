@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	ufcli "github.com/urfave/cli/v2"
@@ -98,7 +99,7 @@ func selectedMachines(ctx context.Context, client *planeclient.Client, f wire.Ma
 	}
 	ids := map[string]bool{}
 	_, err := client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
-		ids[m.ID] = true
+		ids[strings.Clone(m.ID)] = true
 		return nil
 	})
 	return ids, err

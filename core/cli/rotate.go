@@ -69,7 +69,7 @@ rotate.`,
 				}
 				r := &rotation{plane: p, ask: make(chan struct{}, askAtOnce), fetch: p.Machine}
 				if len(machines) > 1 {
-					r.fetch = newRows(p, sel.Selector()).row
+					r.fetch = newRows(p, sel.Selector(), machines).row
 				}
 				return sel.Each(ctx, c, machines, r.one, nil)
 			})

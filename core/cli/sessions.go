@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,9 +20,13 @@ import (
 func sessionsCommand(reach Reach) *command.Command {
 	spec := fanout.Spec{Does: "list its sessions", Linked: true}
 	return &command.Command{Name: "sessions", Group: groupReach, Args: "MACHINE|SELECTOR", Summary: "list the running and ended sessions of a machine", Max: 1,
-		Help: `With several machines, --json prints one result for each machine, with its sessions in the field
+		Help: `COMMAND has the arguments too, except for orders. A terminal shows as much as fits; a pipe
+and --json get the whole command.
+
+With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
 		Flags: append(append(command.JSONFlags(true),
+			&ufcli.BoolFlag{Name: "running", Usage: "leave out the sessions that have ended"},
 			&ufcli.BoolFlag{Name: "watch", Usage: "keep running and print changes"}), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
@@ -52,6 +58,9 @@ func sessions(ctx context.Context, o *fanout.One, t Target, a *agentclient.Clien
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+	if o.Bool("running") {
+		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
+	}
 	if o.Bool("jsonl") {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
@@ -70,9 +79,9 @@ func sessions(ctx context.Context, o *fanout.One, t Target, a *agentclient.Clien
 
 // printSessions prints a table with the sessions of one or many machines.
 func printSessions(c *command.Call, done []fanout.Done, many bool) error {
-	g := &grid{head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "COMMAND"}, flex: []int{5}}
+	g := &grid{head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, flex: []int{5, 6}}
 	if many {
-		g.head, g.flex = append([]string{"NAME"}, g.head...), []int{0, 6}
+		g.head, g.flex = append([]string{"NAME"}, g.head...), []int{0, 6, 7}
 	}
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Sessions)
@@ -94,6 +103,10 @@ func printSessions(c *command.Call, done []fanout.Done, many bool) error {
 	return g.write(screenOf(c))
 }
 
+func sessionEnded(s wire.Session) bool {
+	return s.State == wire.SessionExited || s.State == wire.SessionGone
+}
+
 func sessionWords(s wire.Session) []string {
 	exit := "-"
 	if s.Exit != nil {
@@ -104,10 +117,16 @@ func sessionWords(s wire.Session) []string {
 	}
 	up := (time.Duration(s.UptimeS) * time.Second).String()
 	text := fit(s.Argv0, 28)
+	if len(s.Argv) > 0 {
+		text = command.Quote(s.Argv...)
+	}
+	if s.ArgvCut {
+		text += "…"
+	}
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
-	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), text}
+	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
 }
 
 // changes returns a function that prints each session that changed. A longer running time alone
@@ -118,8 +137,11 @@ func changes(c *command.Call) func(*wire.Sessions) error {
 		before := shown
 		shown = make(map[string]string, len(list.Sessions))
 		for _, s := range list.Sessions {
+			if c.Bool("running") && sessionEnded(s) && before[s.ID] == "" { // the end of a listed session is still printed
+				continue
+			}
 			still := s
-			still.UptimeS = 0
+			still.UptimeS, still.Exit = 0, nil // the address of Exit differs in each list
 			now := fmt.Sprintf("%+v %+v", still, s.Exit)
 			shown[s.ID] = now
 			if before[s.ID] == now {

@@ -44,7 +44,7 @@ After a restart or an update, only the new agent's probes count.`,
 				}
 				fetch, asking := p.Machine, make(chan struct{}, maxAsking)
 				if len(machines) > 1 {
-					fetch = newRows(p, sel.Selector()).row
+					fetch = newRows(p, sel.Selector(), machines).row
 				}
 				return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 					if c.String("for") == wire.Ready {
@@ -118,6 +118,7 @@ func probeIfBlocked(p *planeclient.Client, fetch func(context.Context, string) (
 type rows struct {
 	plane    *planeclient.Client
 	selector string
+	ids      []string
 
 	mu   sync.Mutex
 	at   time.Time
@@ -126,8 +127,28 @@ type rows struct {
 	look time.Duration
 }
 
-func newRows(p *planeclient.Client, selector string) *rows {
-	return &rows{plane: p, selector: selector, look: firstLook}
+func newRows(p *planeclient.Client, selector string, machines []fanout.Machine) *rows {
+	r := &rows{plane: p, selector: selector, look: firstLook}
+	for _, m := range machines {
+		r.ids = append(r.ids, m.ID)
+	}
+	return r
+}
+
+// fetch returns the machines by their IDs.
+func (r *rows) fetch(ctx context.Context) (map[string]wire.Machine, error) {
+	by, err := r.plane.Resolve(ctx, r.ids)
+	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
+		return by, err
+	}
+	// An older plane can only send a list. The request contains only the label selector. The other
+	// selectors depend on the state of a machine, which changes while fleet waits.
+	list, err := r.plane.Machines(ctx, wire.MachineFilter{Selector: r.selector})
+	by = make(map[string]wire.Machine, len(list.Machines))
+	for _, m := range list.Machines {
+		by[m.ID] = m
+	}
+	return by, err
 }
 
 func (r *rows) row(ctx context.Context, id string) (wire.Machine, error) {
@@ -137,16 +158,11 @@ func (r *rows) row(ctx context.Context, id string) (wire.Machine, error) {
 		if !r.at.IsZero() {
 			r.look = min(r.look*3/2, slowLook)
 		}
-		// The request contains only the label selector. The other selectors depend on the state of
-		// a machine, which changes while fleet waits.
-		list, err := r.plane.Machines(ctx, wire.MachineFilter{Selector: r.selector})
+		by, err := r.fetch(ctx)
 		if ctx.Err() != nil {
 			return wire.Machine{}, ctx.Err()
 		}
-		r.at, r.err, r.by = time.Now(), err, make(map[string]wire.Machine, len(list.Machines))
-		for _, m := range list.Machines {
-			r.by[m.ID] = m
-		}
+		r.at, r.err, r.by = time.Now(), err, by
 	}
 	if r.err != nil {
 		return wire.Machine{}, r.err

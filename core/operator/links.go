@@ -97,33 +97,31 @@ func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	})
 }
 
-func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) error {
-	var f linkFile
-	return durable.UpdateJSON(ctx, p.file("links.json"), &f, func() error {
-		if f.Links == nil {
-			f.Links = map[string]Link{}
+// RemoveLinks removes the links of many machines with one write.
+func (p *Plane) RemoveLinks(ctx context.Context, machines []string) error {
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		for _, id := range machines {
+			delete(m, id)
 		}
-		change(f.Links)
-		return nil
 	})
 }
 
 // FindLink returns the link for an exact ID, an exact name or, if exact is false, a unique
 // prefix of either. Several matches are a usage error.
 func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
-	matches := []func(Link) bool{
-		func(l Link) bool { return l.Machine == machine },
-		func(l Link) bool { return l.Name == machine },
-		func(l Link) bool { return strings.HasPrefix(l.Machine, machine) || strings.HasPrefix(l.Name, machine) },
+	matches := []func(*Link) bool{
+		func(l *Link) bool { return l.Machine == machine },
+		func(l *Link) bool { return l.Name == machine },
+		func(l *Link) bool { return strings.HasPrefix(l.Machine, machine) || strings.HasPrefix(l.Name, machine) },
 	}
 	if exact {
 		matches = matches[:2]
 	}
 	for _, match := range matches {
 		var fit []Link
-		for _, l := range links {
-			if match(l) {
-				fit = append(fit, l)
+		for i := range links {
+			if match(&links[i]) {
+				fit = append(fit, links[i])
 			}
 		}
 		switch {
@@ -133,6 +131,9 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 			names := make([]string, len(fit))
 			for i, l := range fit {
 				names[i] = l.Name + " (" + l.Machine + ")"
+				if l.Account != "" {
+					names[i] += " of account " + l.Account
+				}
 			}
 			return Link{}, false, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", machine, len(fit), strings.Join(names, ", "))
 		}

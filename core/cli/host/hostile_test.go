@@ -43,7 +43,7 @@ var hostileLines = map[string]string{
 	"login": "login $URL --key $PRIVATE", "logout": "logout", "whoami": "whoami", "web": "web",
 	"approve": "approve abcd-efgh --yes", "deny": "deny abcd-efgh",
 	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@localhost",
-	"ls": "ls", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
+	"overview": "overview", "ls": "ls", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
 	"host ls": "host ls", "host export": "host export", "host unlink": "host unlink nobody", "host import": "host import",
 	"rotate": "rotate " + evilID, "rotate gate": "rotate gate --status", "rotate url": "rotate url --status", "rotate ca": "rotate ca --status",
 	"drill rotate": "drill rotate --timeout 1ms", "transfer": "transfer " + evilID + " --to mo", "delete": "delete " + evilID,

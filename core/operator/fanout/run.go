@@ -148,6 +148,7 @@ type run struct {
 	sum      wire.Summary
 	broken   error // the error of a write to standard output
 	labels   map[string]int
+	width    int // of the column of names
 	progress bool
 }
 
@@ -163,6 +164,7 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 	r.labels = map[string]int{}
 	for _, m := range machines {
 		r.labels[m.Name]++
+		r.width = max(r.width, min(utf8.RuneCountInString(m.Name), widest))
 	}
 	var group errgroup.Group
 	switch {
@@ -356,12 +358,8 @@ func (r *run) show(done result) {
 		r.note(fmt.Appendf(nil, "%s: exit status %d\n", label, done.res.Exit))
 	case r.table != nil || done.what.Words == "":
 	default:
-		width := 0
-		for name := range r.labels {
-			width = max(width, min(utf8.RuneCountInString(name), widest))
-		}
 		name := command.Fit(done.m.Name, widest)
-		pad := strings.Repeat(" ", max(width-utf8.RuneCountInString(name), 0))
+		pad := strings.Repeat(" ", max(r.width-utf8.RuneCountInString(name), 0))
 		id := done.m.ID
 		if id != "" {
 			id += "  "

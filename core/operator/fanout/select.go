@@ -20,8 +20,10 @@ import (
 func SelectFlags() []ufcli.Flag {
 	return []ufcli.Flag{
 		&ufcli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select by labels, `K=V,K2!=V2`"},
+		&ufcli.StringFlag{Name: "owner", Usage: "select the machines of `PERSON`"},
 		&ufcli.StringFlag{Name: "presence", Usage: "select by presence `STATE`: present, absent or never"},
 		&ufcli.StringFlag{Name: "lifecycle", Usage: "select by lifecycle `STATE`: running, stopped, unknown or never"},
+		&ufcli.StringFlag{Name: "readiness", Usage: "select by readiness `STATE`: ready, blocked or unknown"},
 		&ufcli.StringFlag{Name: "blocker", Usage: "select by the `CODE` of a blocker"},
 		&ufcli.StringFlag{Name: "agent-version", Usage: "select by the `VERSION` of the agent"},
 		&ufcli.BoolFlag{Name: "accepting", Usage: "select the machines that accept work"},
@@ -43,6 +45,8 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		{"selector", &f.Selector, nil},
 		{"presence", &f.Presence, []string{wire.Present, wire.Absent, wire.Never}},
 		{"lifecycle", &f.Lifecycle, []string{wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever}},
+		{"readiness", &f.Readiness, []string{wire.Ready, wire.Blocked, wire.ReadinessUnknown}},
+		{"owner", &f.Owner, nil},
 		{"blocker", &f.Blocker, nil},
 		{"agent-version", &f.AgentVersion, nil},
 	} {
@@ -147,14 +151,15 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 			return nil, err
 		}
 		defer client.Close()
-		list, err := client.Machines(ctx, s.filter)
+		list, err := client.Places(ctx, s.filter)
 		if err != nil {
 			return nil, err
 		}
-		if out, err = withLinks(p, list.Machines); err != nil {
+		if out, err = withLinks(p, list); err != nil {
 			return nil, err
 		}
 	}
+	ctx = withBatch(ctx, s.words)
 	for _, word := range s.words {
 		m, err := find(ctx, c, word)
 		if err != nil {
@@ -178,7 +183,7 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	}), nil
 }
 
-func withLinks(p *operator.Plane, rows []wire.Machine) ([]Machine, error) {
+func withLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	links, err := p.Links()
 	if err != nil {
 		return nil, err
@@ -198,7 +203,7 @@ func withLinks(p *operator.Plane, rows []wire.Machine) ([]Machine, error) {
 // at the plane, has priority over a prefix. If the plane does not answer, a prefix is refused,
 // because the plane possibly knows another machine with exactly that name.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	p, links, err := known(c)
+	links, err := known(ctx, c)
 	if err != nil {
 		return Machine{}, err
 	}
@@ -216,13 +221,13 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 		if begins {
 			return Machine{}, unsure(word, l, several, err)
 		}
-		return Machine{}, unlinked(word, err)
+		return Machine{}, unlinked(word, links, err)
 	}
 	defer client.Close()
 	m, err := AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
-		return withLink(p, m)
+		return withLink(links, m), nil
 	case ctx.Err() != nil:
 		return Machine{}, ctx.Err()
 	case several != nil && f.Exit == fault.NotFound:
@@ -234,14 +239,19 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return Machine{}, err
 	}
-	return Machine{}, unlinked(word, err)
+	return Machine{}, unlinked(word, links, err)
 }
 
 // unlinked returns the error for a word that matches no link, if the plane cannot say which
 // machine has this name.
-func unlinked(word string, err error) error {
+func unlinked(word string, links []operator.Link, err error) error {
+	names := make([]string, len(links))
+	for i, l := range links {
+		names[i] = l.Name
+	}
 	f := fault.Of(err)
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %s", printable.Line(word), f.Msg).WithHint("%s", f.Hint)
+	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %s", printable.Line(word), f.Msg).
+		WithHint("%s", didYouMean(word, names, f.Hint))
 }
 
 // unsure returns the error for a prefix that the plane cannot confirm.
@@ -254,13 +264,12 @@ func unsure(word string, l operator.Link, several, err error) error {
 		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
 }
 
-func known(c *command.Call) (*operator.Plane, []operator.Link, error) {
+func known(ctx context.Context, c *command.Call) ([]operator.Link, error) {
 	p, err := operator.CurrentPlane(c)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	links, err := p.Links()
-	return p, links, err
+	return linksOf(ctx, p)
 }
 
 func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
@@ -268,7 +277,7 @@ func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Nam
 // LinkedExactly is like Linked, but for commands that cannot be undone. It accepts no prefix of a
 // name or ID. It asks the plane about a name, because the name in a link can be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	p, links, err := known(c)
+	links, err := known(ctx, c)
 	if err != nil {
 		return Machine{}, err
 	}
@@ -284,7 +293,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 		if found {
 			return Machine{}, err
 		}
-		return Machine{}, unlinked(word, err)
+		return Machine{}, unlinked(word, links, err)
 	}
 	defer client.Close()
 	m, err := AtPlane(ctx, client, word, true)
@@ -298,7 +307,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	case found:
 		return Machine{}, err
 	case err == nil:
-		return withLink(p, m)
+		return withLink(links, m), nil
 	case ctx.Err() != nil:
 		return Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
@@ -306,22 +315,27 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return Machine{}, err
 	}
-	return Machine{}, unlinked(word, err)
+	return Machine{}, unlinked(word, links, err)
 }
 
 // withLink returns a machine that the plane has described, together with its link. The machine
 // keeps the name from the plane, because the name in the link can be outdated.
-func withLink(p *operator.Plane, m wire.Machine) (Machine, error) {
-	out, err := withLinks(p, []wire.Machine{m})
-	if err != nil {
-		return Machine{}, err
+func withLink(links []operator.Link, m wire.Machine) Machine {
+	out := Machine{ID: m.ID, Name: m.Name}
+	for i := range links {
+		if links[i].Machine == m.ID {
+			out.Link = &links[i]
+		}
 	}
-	return out[0], nil
+	return out
 }
 
 // AtPlane asks the plane for the machine that a word names. The word is an exact ID, an exact
 // name or, if exact is false, a unique prefix.
 func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
+	if m, ok := fromBatch(ctx, p, word, exact); ok {
+		return m, nil
+	}
 	var none wire.Machine
 	if wire.IsMachineID(word) {
 		return p.Machine(ctx, word)
@@ -343,11 +357,9 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	case 1:
 		return fit[0], nil
 	case 0:
-		err := fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word)
+		err := NoMachine(word, found.Similar)
 		if len(found.Machines) > 0 {
 			err = err.WithHint("this command takes no prefix; use the exact name or the ID")
-		} else {
-			err = err.WithHint("fleet ls lists the machines")
 		}
 		return none, err
 	}
@@ -359,4 +371,9 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 		names = append(names, fmt.Sprintf("and %d more", found.More))
 	}
 	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
+}
+
+// NoMachine returns the error for a word that matches no machine. similar are the plane's suggestions.
+func NoMachine(word string, similar []string) *fault.Error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", didYouMean(word, similar, "fleet ls lists the machines"))
 }

@@ -1,0 +1,174 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	rounds   = 11 // for short commands
+	anyLines = -1
+)
+
+func (b *bench) commands() error {
+	name := nameOf(b.machines / 2)
+	for _, c := range []struct {
+		args          string
+		rounds, lines int
+	}{
+		{"show " + name, rounds, anyLines},
+		{"ls -l rack=7", rounds, 101},
+		{"", rounds, anyLines},
+		{"audit --since 1m", rounds, anyLines},
+		{"audit --jsonl --machine " + name, 3, anyLines},
+		{"ls --jsonl", 1, b.machines},
+		{"ls --json", 1, anyLines},
+		{"ls", 1, b.machines + 1},
+		{"ls --sort load", 1, b.machines + 1},
+		{"audit --json", 1, anyLines},
+	} {
+		if err := b.measure("fleet "+c.args, c.rounds, c.lines, "fleet", strings.Fields(c.args)...); err != nil {
+			return err
+		}
+	}
+	return errors.Join(b.showAtOnce(), b.deletions())
+}
+
+func (b *bench) showAtOnce() error {
+	var times []time.Duration
+	for range rounds {
+		var group errgroup.Group
+		began := time.Now()
+		for i := range 50 {
+			group.Go(func() error { return quietly(b.command("fleet", "show", nameOf(i*b.machines/50))) })
+		}
+		if err := group.Wait(); err != nil {
+			return err
+		}
+		times = append(times, time.Since(began))
+	}
+	report("fleet show, 50 at once", median(times), 0)
+	return nil
+}
+
+// deletions deletes one lot by its label and one by its names. Half of the machines have links.
+func (b *bench) deletions() error {
+	ctx := context.Background()
+	plane, err := operator.DirsOf(func(k string) string { return map[string]string{"HOME": b.dir}[k] }).OpenPlane("")
+	if err != nil {
+		return err
+	}
+	token, err := plane.Session()
+	if err != nil {
+		return err
+	}
+	client, err := planeclient.New(planeclient.Options{URL: plane.URL(), RootsPEM: plane.RootsPEM(), Token: token})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for n, by := range []string{"label", "name"} {
+		selector := fmt.Sprint("lot=", n)
+		machines, err := client.Places(ctx, wire.MachineFilter{Selector: selector})
+		args := []string{"delete"}
+		var group errgroup.Group
+		for i, m := range machines {
+			if args = append(args, m.Name); i%2 == 0 {
+				group.Go(func() error {
+					return plane.SaveLink(ctx, operator.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example", Account: "ops"})
+				})
+			}
+		}
+		if by == "label" {
+			args = []string{"delete", "--yes", "-l", selector}
+		}
+		if err := errors.Join(err, group.Wait(), b.measure("fleet delete, 10,000 by "+by+", 5,000 links", 1, lot, "fleet", args...)); err != nil {
+			return err
+		}
+		if links, err := plane.Links(); err != nil || len(links) > 0 {
+			return errors.Join(err, fmt.Errorf("%d links are left", len(links)))
+		}
+	}
+	return nil
+}
+
+// measure reports the median time and the highest memory of a command that must print so many lines.
+func (b *bench) measure(title string, rounds, lines int, program string, args ...string) error {
+	var times []time.Duration
+	var memory int64
+	for range rounds {
+		var printed lineCounter
+		var stderr bytes.Buffer
+		cmd, began := b.command(program, args...), time.Now()
+		cmd.Stdout, cmd.Stderr = &printed, &stderr
+		if err := cmd.Start(); err != nil {
+			return err
+		}
+		peak := watchMemory(cmd.Process.Pid)
+		err := cmd.Wait()
+		times, memory = append(times, time.Since(began)), max(memory, peak())
+		if err != nil || printed == 0 || lines != anyLines && int(printed) != lines {
+			return fmt.Errorf("%s printed %d lines: %v: %.2000s", title, printed, err, &stderr)
+		}
+	}
+	if lines >= b.machines {
+		title += fmt.Sprintf(" (%.0f rows a second)", float64(b.machines)/median(times).Seconds())
+	}
+	report(title, median(times), memory)
+	return nil
+}
+
+func median(times []time.Duration) time.Duration {
+	slices.Sort(times)
+	return times[len(times)/2]
+}
+
+func report(title string, took time.Duration, memory int64) {
+	if fmt.Printf("%-48s %9.3f s", title, took.Seconds()); memory > 0 {
+		fmt.Printf(" %6d MiB", memory>>20)
+	}
+	fmt.Println()
+}
+
+type lineCounter int
+
+func (n *lineCounter) Write(p []byte) (int, error) {
+	*n += lineCounter(bytes.Count(p, []byte("\n")))
+	return len(p), nil
+}
+
+// watchMemory reads the anonymous memory of a process ten times a second, until peak is called.
+func watchMemory(pid int) (peak func() int64) {
+	result := make(chan int64)
+	go func() {
+		for most := int64(0); ; most = max(most, rssAnon(pid)) {
+			select {
+			case result <- most:
+				return
+			case <-time.After(100 * time.Millisecond):
+			}
+		}
+	}()
+	return func() int64 { return <-result }
+}
+
+// rssAnon returns the anonymous memory of a process in bytes, or 0 if the process has ended.
+func rssAnon(pid int) int64 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), "RssAnon:")
+	var kib int64
+	fmt.Sscan(rest, &kib)
+	return kib << 10
+}

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"math"
+	"os"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func TestLongListIsSortedThroughFile(t *testing.T) {
+	s := &roomSorter{view: listView{room: rooms["cpus"]}, dir: t.TempDir()}
+	defer s.close()
+	const n = 100
+	for i := range n {
+		if err := s.add(&wire.Machine{Owner: strings.Repeat("x", sortInMemory/40), Capacity: &wire.Capacity{CPUs: i * 37 % n}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	count, last := 0, math.MaxInt
+	err := s.each(func(m *wire.Machine) error {
+		if m.Capacity.CPUs >= last {
+			t.Errorf("%d follows %d", m.Capacity.CPUs, last)
+		}
+		count, last = count+1, m.Capacity.CPUs
+		return nil
+	})
+	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.written == 0 || len(files) > 0 {
+		t.Error(err, count, s.written, files)
+	}
+}
+
+func TestOverviewFitsInTenLines(t *testing.T) {
+	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: idWeb}}
+	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
+		Orders: 1, FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
+	if len(rows) != 8 { // one line comes before the rows, and one after
+		t.Error(rows)
+	}
+}

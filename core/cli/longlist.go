@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+
+	"fleet.example/fleet/core/command"
+)
+
+// tableRows is how many rows of a long table are aligned and printed together.
+const tableRows = 5000
+
+// longList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same
+// JSON document that Call.Print would print. After an error, the document stays incomplete, so
+// that no program takes a part of the list for the whole.
+type longList[T any] struct {
+	// head is the document for --json, with an empty array as its last field. It must be set before
+	// the first call of add or end.
+	head any
+
+	call        *command.Call
+	lines, json bool
+	count       int
+	text        bytes.Buffer  // JSON that was not printed yet
+	enc         *json.Encoder // writes to text
+	table       func([]T) *grid
+	held        []T   // rows of the table that were not printed yet
+	printed     *grid // the previous part of the table
+}
+
+func newLongList[T any](c *command.Call, table func([]T) *grid) *longList[T] {
+	l := &longList[T]{call: c, table: table, lines: c.Bool("jsonl")}
+	l.enc = json.NewEncoder(&l.text)
+	l.enc.SetEscapeHTML(false)
+	if l.json = !l.lines && c.Bool("json"); l.json {
+		l.enc.SetIndent("    ", "  ")
+	}
+	return l
+}
+
+func (l *longList[T]) add(row *T) (err error) {
+	switch l.count++; {
+	case l.lines:
+		err = l.enc.Encode(row)
+	case l.json:
+		err = l.addElement(row)
+	default:
+		l.held = append(l.held, *row)
+	}
+	if err == nil && (len(l.held) == tableRows || l.text.Len() >= 60<<10) {
+		err = l.flush()
+	}
+	return err
+}
+
+func (l *longList[T]) addElement(row *T) error {
+	if l.count > 1 {
+		l.text.WriteByte(',')
+	} else if err := command.WriteJSON(&l.text, l.head, true); err != nil {
+		return err
+	} else {
+		l.text.Truncate(l.text.Len() - len("]\n}\n"))
+	}
+	l.text.WriteString("\n    ")
+	err := l.enc.Encode(row)
+	l.text.Truncate(l.text.Len() - len("\n"))
+	return err
+}
+
+func (l *longList[T]) flush() error {
+	if len(l.held) == 0 {
+		_, err := l.text.WriteTo(l.call.Stdout.Lines())
+		return err
+	}
+	g := l.table(l.held)
+	g.follow(l.printed)
+	l.printed, l.held = g, l.held[:0]
+	return g.write(screenOf(l.call))
+}
+
+// end finishes the output. err is the outcome of reading the list, and empty is the note that
+// replaces a table without rows.
+func (l *longList[T]) end(err error, empty string) error {
+	switch {
+	case err != nil:
+		if l.lines {
+			l.flush() // each line is useful by itself
+		}
+		return err
+	case l.json && l.count == 0:
+		return l.call.Print(l.head)
+	case l.json:
+		l.text.WriteString("\n  ]\n}\n")
+	case !l.lines && l.count == 0:
+		l.call.Notef("%s", empty)
+	}
+	return l.flush()
+}

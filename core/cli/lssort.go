@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/quickjson"
+	"fleet.example/fleet/core/wire"
+)
+
+// Limits of a roomSorter, in bytes of JSON.
+const (
+	sortInMemory = 4 << 20
+	sortInFile   = 8 << 30
+)
+
+// roomSorter sorts machines by their capacity. The plane cannot send pages in this order, because
+// capacities change between two requests. The rows of a long list wait in a temporary file without a
+// name, and only 24 bytes for each stay in memory.
+type roomSorter struct {
+	view    listView
+	dir     string // for the file; "" is the default of the system
+	rows    []sortedRow
+	file    *os.File     // nil while all rows fit into rest
+	written int64        // the size of the file
+	rest    bytes.Buffer // the rows behind those in the file
+}
+
+type sortedRow struct {
+	room       float64
+	start, end int64
+}
+
+func (s *roomSorter) add(m *wire.Machine) error {
+	start := s.written + int64(s.rest.Len())
+	if start > sortInFile {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", byteSize(sortInFile)).
+			WithHint("select fewer machines, for example with --selector")
+	}
+	b, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	s.rows = append(s.rows, sortedRow{s.view.roomOf(m), start, start + int64(len(b))})
+	if s.rest.Write(b); s.rest.Len() < sortInMemory {
+		return nil
+	}
+	if err := s.spill(); err != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot sort the list: %w", err).WithHint("set TMPDIR to a directory with free space, or select fewer machines")
+	}
+	return nil
+}
+
+func (s *roomSorter) spill() (err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp(s.dir, "fleet-sort-"); err != nil { // CreateTemp uses mode 0600
+			return err
+		}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return err
+		}
+	}
+	n, err := s.rest.WriteTo(s.file)
+	s.written += n
+	return err
+}
+
+// each calls f for each machine, the one with the most room first. Equal machines keep their order.
+func (s *roomSorter) each(f func(*wire.Machine) error) error {
+	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.room, a.room), cmp.Compare(a.start, b.start)) })
+	var m wire.Machine
+	for _, row := range s.rows {
+		b := make([]byte, row.end-row.start)
+		if row.start >= s.written {
+			copy(b, s.rest.Bytes()[row.start-s.written:])
+		} else if _, err := s.file.ReadAt(b, row.start); err != nil {
+			return fmt.Errorf("cannot sort the list: %w", err)
+		}
+		if err := quickjson.Decode(b, &m); err != nil {
+			return err
+		}
+		if err := f(&m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *roomSorter) close() {
+	if s.file != nil {
+		s.file.Close()
+	}
+}

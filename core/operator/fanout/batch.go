@@ -1,0 +1,69 @@
+package fanout
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// batch lets the calls of a Find for all arguments of a command share one request to the plane and
+// one reading of the links. It travels in the context, because commands wrap the functions of this
+// package in their own Find. Only one goroutine uses a batch.
+//
+// A batch only saves time. If it has no machine for a word, AtPlane asks for this word alone, so all
+// errors come from there.
+type batch struct {
+	words []string
+	asked bool
+	found map[string]wire.Machine
+	links []operator.Link // nil: not read yet
+}
+
+type batchKey struct{}
+
+func withBatch(ctx context.Context, words []string) context.Context {
+	return context.WithValue(ctx, batchKey{}, &batch{words: words})
+}
+
+// fromBatch returns the machine that a word names. The first call asks the plane for all words, so
+// a command whose machines all have links needs no plane.
+func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
+	b, _ := ctx.Value(batchKey{}).(*batch)
+	if b == nil || len(b.words) < 2 {
+		return wire.Machine{}, false
+	}
+	if !b.asked {
+		b.asked = true
+		b.found, _ = p.Resolve(ctx, b.words)
+	}
+	m, ok := b.found[word]
+	return m, ok && (!exact || m.ID == word || m.Name == word)
+}
+
+// linksOf is like p.Links, but reads the file once for a batch.
+func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err error) {
+	b, _ := ctx.Value(batchKey{}).(*batch)
+	if b == nil {
+		return p.Links()
+	}
+	if b.links == nil {
+		b.links, err = p.Links()
+	}
+	return b.links, err
+}
+
+// didYouMean returns a hint with the names that are similar to word, followed by the hint then.
+func didYouMean(word string, names []string, then string) string {
+	exists := make(map[string]bool, len(names))
+	for _, name := range names {
+		exists[name] = true
+	}
+	similar := wire.SimilarNames(word, func(name string) bool { return exists[name] })
+	if len(similar) == 0 {
+		return then
+	}
+	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
+}

@@ -1,0 +1,71 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"reflect"
+	"sync"
+
+	"fleet.example/fleet/core/durable"
+)
+
+// linkWriter combines the changes of links that wait at the same time into one write. A command for
+// many machines therefore does not compete with itself for the lock of the file. Each change is
+// durable when updateLinks returns.
+type linkWriter struct {
+	writing sync.Mutex // held during a write; guards linkChange.err
+	mu      sync.Mutex // guards waiting
+	waiting []*linkChange
+}
+
+type linkChange struct {
+	apply func(map[string]Link)
+	err   error
+}
+
+var errUnchanged = errors.New("no link has changed")
+
+// updateLinks applies a change. It does not write the file if all links stay the same.
+func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) error {
+	w, own := &p.linkWriter, &linkChange{apply: change}
+	w.mu.Lock()
+	w.waiting = append(w.waiting, own)
+	w.mu.Unlock()
+
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	w.mu.Lock()
+	changes := w.waiting // without own, if an earlier write has taken it
+	w.waiting = nil
+	w.mu.Unlock()
+	if len(changes) > 0 {
+		// The end of one caller must not fail the others. UpdateJSON has its own deadline.
+		err := p.writeLinks(context.WithoutCancel(ctx), changes)
+		for _, c := range changes {
+			c.err = err
+		}
+	}
+	return own.err
+}
+
+func (p *Plane) writeLinks(ctx context.Context, changes []*linkChange) error {
+	var f linkFile
+	err := durable.UpdateJSON(ctx, p.file("links.json"), &f, func() error {
+		if f.Links == nil {
+			f.Links = map[string]Link{}
+		}
+		before := maps.Clone(f.Links)
+		for _, c := range changes {
+			c.apply(f.Links)
+		}
+		if reflect.DeepEqual(before, f.Links) {
+			return errUnchanged
+		}
+		return nil
+	})
+	if errors.Is(err, errUnchanged) {
+		return nil
+	}
+	return err
+}

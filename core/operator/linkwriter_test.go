@@ -1,0 +1,31 @@
+package operator
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"testing"
+)
+
+func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
+	p, ctx := &Plane{dir: t.TempDir()}, t.Context()
+	var group sync.WaitGroup
+	for i := range 500 {
+		group.Go(func() {
+			if err := p.SaveLink(ctx, Link{Machine: fmt.Sprint(i), Name: "web"}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	group.Wait()
+	err := errors.Join(p.RemoveLinks(ctx, []string{"1", "2"}), os.Link(p.file("links.json"), p.file("before")),
+		p.RemoveLinks(ctx, []string{"1"}), p.SaveLink(ctx, Link{Machine: "3", Name: "web"}), p.UpdateLink(ctx, "4", func(l *Link) { l.Name = "web" }))
+	if links, _ := p.Links(); err != nil || len(links) != 498 {
+		t.Fatal(len(links), err)
+	}
+	before, _ := os.Stat(p.file("before"))
+	if after, _ := os.Stat(p.file("links.json")); !os.SameFile(before, after) {
+		t.Error("the file was written again")
+	}
+}
