@@ -28,8 +28,8 @@ const lot = 10_000
 
 // bench is a plane and a workstation in a temporary directory.
 type bench struct {
-	bin, dir, data string
-	machines       int
+	bin, dir, data     string
+	machines, planePID int
 }
 
 func main() {
@@ -93,6 +93,8 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 	if err := server.Start(); err != nil {
 		return err
 	}
+	used := b.watchCPU()
+	b.planePID = server.Process.Pid
 	defer server.Wait()
 	defer server.Process.Signal(syscall.SIGTERM)
 	for port.Await(context.Background(), addr) != nil {
@@ -100,7 +102,7 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 			return errors.New("planed does not listen")
 		}
 	}
-	report("planed serve, until it listens", time.Since(began), rssAnon(server.Process.Pid))
+	report("planed serve, until it listens", time.Since(began), rssAnon(b.planePID), used(1))
 	key := filepath.Join(b.dir, "key")
 	if err := errors.Join(
 		os.Remove(plane.InviteFile), // a kept store does not know this invitation
@@ -112,7 +114,7 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 	}
 	peak := watchMemory(server.Process.Pid)
 	err := b.commands()
-	report("planed serve, during all commands", time.Since(began), peak())
+	report("planed serve, during all commands", time.Since(began), peak(), "")
 	return err
 }
 

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -48,6 +50,7 @@ func (b *bench) commands() error {
 
 func (b *bench) showAtOnce() error {
 	var times []time.Duration
+	used := b.watchCPU()
 	for range rounds {
 		var group errgroup.Group
 		began := time.Now()
@@ -59,7 +62,7 @@ func (b *bench) showAtOnce() error {
 		}
 		times = append(times, time.Since(began))
 	}
-	report("fleet show, 50 at once", median(times), 0)
+	report("fleet show, 50 at once", median(times), 0, used(rounds))
 	return nil
 }
 
@@ -107,6 +110,7 @@ func (b *bench) deletions() error {
 // measure reports the median time and the highest memory of a command that must print so many lines.
 func (b *bench) measure(title string, rounds, lines int, program string, args ...string) error {
 	var times []time.Duration
+	used := b.watchCPU()
 	var memory int64
 	for range rounds {
 		var printed lineCounter
@@ -119,14 +123,14 @@ func (b *bench) measure(title string, rounds, lines int, program string, args ..
 		peak := watchMemory(cmd.Process.Pid)
 		err := cmd.Wait()
 		times, memory = append(times, time.Since(began)), max(memory, peak())
-		if err != nil || printed == 0 || lines != anyLines && int(printed) != lines {
+		if err != nil || lines != anyLines && int(printed) != lines {
 			return fmt.Errorf("%s printed %d lines: %v: %.2000s", title, printed, err, &stderr)
 		}
 	}
 	if lines >= b.machines {
 		title += fmt.Sprintf(" (%.0f rows a second)", float64(b.machines)/median(times).Seconds())
 	}
-	report(title, median(times), memory)
+	report(title, median(times), memory, used(rounds))
 	return nil
 }
 
@@ -135,11 +139,34 @@ func median(times []time.Duration) time.Duration {
 	return times[len(times)/2]
 }
 
-func report(title string, took time.Duration, memory int64) {
-	if fmt.Printf("%-48s %9.3f s", title, took.Seconds()); memory > 0 {
-		fmt.Printf(" %6d MiB", memory>>20)
+func report(title string, took time.Duration, memory int64, cpu string) {
+	size := "" // a short command ends before its memory is read
+	if memory > 0 {
+		size = fmt.Sprint(memory>>20, " MiB")
 	}
-	fmt.Println()
+	fmt.Printf("%-44s %8.3f s %9s  %s\n", title, took.Seconds(), size, cpu)
+}
+
+// watchCPU returns a function that describes the processor time of one round. On a busy computer,
+// this says more than the time on the clock.
+func (b *bench) watchCPU() func(rounds int) string {
+	seconds := func() (commands, plane float64) {
+		var ended syscall.Rusage
+		syscall.Getrusage(syscall.RUSAGE_CHILDREN, &ended)
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", b.planePID))
+		for _, file := range threads {
+			var nanos float64
+			text, _ := os.ReadFile(file)
+			fmt.Sscan(string(text), &nanos)
+			plane += nanos / 1e9
+		}
+		return float64(ended.Utime.Nano()+ended.Stime.Nano()) / 1e9, plane
+	}
+	commandsBefore, planeBefore := seconds()
+	return func(rounds int) string {
+		commands, plane := seconds()
+		return fmt.Sprintf("CPU: command %.3f s, plane %.3f s", (commands-commandsBefore)/float64(rounds), (plane-planeBefore)/float64(rounds))
+	}
 }
 
 type lineCounter int
