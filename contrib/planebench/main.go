@@ -150,6 +150,7 @@ func bench(planed string, machines, conns, rounds int, each time.Duration, order
 		return nil, err
 	}
 	defer none.stop()
+	none.creds = full.creds // the client shares the processors, so it must do the same work for both servers
 	var noops, checks, ratios, rates []float64
 	for range rounds {
 		n, _, err := measure(none, conns, each)
@@ -232,7 +233,7 @@ func startNoop(dir, plane string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &target{addr: addr, roots: x509.NewCertPool(), creds: []credential{{wire.NewMachineID(), secret.New("fm_")}}}
+	t := &target{addr: addr, roots: x509.NewCertPool()}
 	t.roots.AddCert(authority.Root)
 	t.cmd = exec.Command(self, "-noop", addr, cert, key)
 	t.cmd.Stderr = os.Stderr

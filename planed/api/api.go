@@ -70,6 +70,7 @@ type API struct {
 	metrics  *metrics
 	running  atomic.Int64
 	calls    sync.Pool
+	stamp    atomic.Pointer[stamp]
 	constant []byte // the part that is the same in every answer to a check
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token

@@ -103,7 +103,8 @@ func (a *API) check(c *call) error {
 	b = append(b, a.constant...)
 	b = append(b, given[:]...)
 	b = append(b, `","plane_time":"`...)
-	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
+	stamp := a.stampOf(now)
+	b = stamp.appendTime(b, now)
 	b = append(b, '"')
 	if did.Asked != (machine.Asked{}) {
 		b = appendAsked(b, did.Asked, did.Toward)
@@ -115,7 +116,8 @@ func (a *API) check(c *call) error {
 	b = append(b, "}\n"...)
 	// Do not set Content-Length: net/http adds it to a short answer itself, which
 	// is faster.
-	c.w.Header()["Content-Type"] = jsonType
+	h := c.w.Header()
+	h["Content-Type"], h["Date"] = jsonType, stamp.date
 	c.w.Write(b)
 	c.made = b
 	return nil
