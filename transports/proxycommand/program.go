@@ -21,6 +21,7 @@ import (
 type program struct {
 	command string
 	cmd     *exec.Cmd
+	tried   chan struct{} // closed when cmd.Start has returned
 	exited  chan struct{} // closed after the program has ended
 	state   error         // how the program ended; valid after `exited` is closed
 	said    chan struct{} // closed when the program's standard error reaches EOF
@@ -57,7 +58,7 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = theirs, theirs, errW
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
 	dieWithParent(cmd.SysProcAttr)
-	p := &program{command: proxy.Command, cmd: cmd, exited: make(chan struct{}), said: make(chan struct{})}
+	p := &program{command: proxy.Command, cmd: cmd, tried: make(chan struct{}), exited: make(chan struct{}), said: make(chan struct{})}
 	if !t.add(p) {
 		ours.Close()
 		errR.Close()
@@ -70,6 +71,7 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
+		close(p.tried)
 		if err == nil {
 			started <- nil
 			p.state = cmd.Wait()
@@ -251,6 +253,9 @@ func (p *program) hangUp() {
 	p.mu.Lock()
 	p.hung = true
 	p.mu.Unlock()
+	if <-p.tried; p.cmd.Process == nil {
+		return
+	}
 	select {
 	case <-p.exited:
 		return
