@@ -127,7 +127,7 @@ func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, e
 	}
 	// The certificate was valid at the handshake, but that may have been hours ago.
 	if now.After(c.NotAfter) || now.Before(c.NotBefore) {
-		return "", errors.New("the certificate has expired")
+		return "", errors.New("the certificate has expired or is not valid yet")
 	}
 	return id, nil
 }

@@ -293,7 +293,7 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 		return head, expires, ErrNonce
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(nonce)
-	if err != nil || !hmac.Equal(raw[24:], v.mac(raw[:24])) {
+	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.mac(raw[:24])) { // the decoder skips line breaks
 		return head, expires, ErrNonce
 	}
 	copy(head[:], raw)
