@@ -173,3 +173,27 @@ tests:
             exp_annotations:
               summary: A machine uses an old credential.
               description: "The machine was restored from a backup, or somebody else has its old secret. fleet show says when the old credential was last used."
+
+  # A short silence causes no alert. Then two machines stay silent, and one stays blocked.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_machines_by_state{state="silent"}', values: '1x5 0x14 2x40'}
+      - {series: 'fleet_machines_by_state{state="blocked"}', values: '0x20 1x40'}
+      - {series: 'fleet_machines_by_state{state="stopped"}', values: '7x60'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: FleetMachinesSilent}
+      - {eval_time: 40m, alertname: FleetMachinesBlocked}
+      - eval_time: 35m
+        alertname: FleetMachinesSilent
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Machines are absent, although nobody has stopped them.
+              description: "Silent machines: 2. To list them, run: fleet ls --lifecycle unknown"
+      - eval_time: 55m
+        alertname: FleetMachinesBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Machines do not accept work.
+              description: "Blocked machines: 1. To list them, run: fleet ls --readiness blocked"

@@ -26,6 +26,23 @@ groups:
           summary: The plane cannot process checks.
           description: "{{ $value | humanize }} checks per second fail because of the store."
 
+  - name: fleet-machines
+    rules:
+      - alert: FleetMachinesSilent
+        expr: max(fleet_machines_by_state{state="silent"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Machines are absent, although nobody has stopped them.
+          description: "Silent machines: {{ $value }}. To list them, run: fleet ls --lifecycle unknown"
+      - alert: FleetMachinesBlocked
+        expr: max(fleet_machines_by_state{state="blocked"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Machines do not accept work.
+          description: "Blocked machines: {{ $value }}. To list them, run: fleet ls --readiness blocked"
+
   - name: fleet-identity
     rules:
       # With a wrong gate token, machines look absent. This alert names the real cause.

@@ -1,0 +1,61 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// census collects the numbers of machines by state.
+type census struct {
+	store  store.Lists
+	policy machine.Policy
+	now    func() time.Time
+}
+
+// maxBlockerSeries limits the series of blockerDesc, because machines choose the codes.
+const maxBlockerSeries = 50
+
+var (
+	presenceDesc = prometheus.NewDesc("fleet_machines_by_presence", "Machines, by presence.", []string{"presence"}, nil)
+	stateDesc    = prometheus.NewDesc("fleet_machines_by_state",
+		"Machines that are accepting, blocked, stopped, suspected to be clones, or silent: absent without a stop. A machine can be in several states.", []string{"state"}, nil)
+	blockerDesc = prometheus.NewDesc("fleet_machines_by_blocker", "Machines that have a blocker of any severity, for the most frequent codes.", []string{"code"}, nil)
+)
+
+func (*census) Describe(ch chan<- *prometheus.Desc) {
+	ch <- presenceDesc
+	ch <- stateDesc
+	ch <- blockerDesc
+}
+
+func (c *census) Collect(ch chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	n, err := c.store.Census(ctx, store.Selection{Policy: c.policy, Now: c.now()}, "")
+	if err != nil {
+		ch <- prometheus.NewInvalidMetric(presenceDesc, err)
+		return
+	}
+	codes := slices.SortedFunc(maps.Keys(n.Blockers), func(a, b string) int { return cmp.Or(n.Blockers[b]-n.Blockers[a], cmp.Compare(a, b)) })
+	for _, rare := range codes[min(len(codes), maxBlockerSeries):] {
+		delete(n.Blockers, rare)
+	}
+	for desc, counts := range map[*prometheus.Desc]map[string]int{
+		presenceDesc: {wire.Present: n.Present, wire.Absent: n.Absent, wire.Never: n.Never},
+		stateDesc:    {"accepting": n.Accepting, "blocked": n.Blocked, "stopped": n.Stopped, "clone_suspected": n.Clones, "silent": n.Silent},
+		blockerDesc:  n.Blockers,
+	} {
+		for label, count := range counts {
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(count), label)
+		}
+	}
+}
