@@ -41,13 +41,8 @@ func (a *API) addOrders(c *call, doc *wire.Overview) error {
 	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Since: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
 	doc.Orders = len(orders)
 	for _, o := range orders {
-		switch o.StateAt(now) {
-		case wire.OrderRefused, wire.OrderInterrupted, wire.OrderExpired:
+		if o.Failed(now) {
 			doc.FailedOrders++
-		case wire.OrderDone:
-			if o.Exit != nil && *o.Exit != 0 {
-				doc.FailedOrders++
-			}
 		}
 	}
 	return err

@@ -51,6 +51,7 @@ const (
 	fileIntermediateKey = "intermediate.key"
 	fileRoots           = "roots.pem" // further trusted roots, while a root is replaced
 	fileInvitation      = "owner.invite"
+	FileNotified        = "notified.json"
 	FileSocket          = "admin.sock"
 )
 

@@ -116,6 +116,12 @@ func (o *Order) StateAt(now time.Time) string {
 	return o.State
 }
 
+// Failed reports whether the order has ended without success, and was not cancelled.
+func (o *Order) Failed(now time.Time) bool {
+	state := o.StateAt(now)
+	return wire.OrderEnded(state) && state != wire.OrderCancelled && (o.Exit == nil || *o.Exit != 0)
+}
+
 // Silent reports whether the machine has the order, but has not reported about it within Lease.
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
 // receive reports.

@@ -15,6 +15,7 @@ type OrderFilter struct {
 	Machine   string
 	ID        string
 	State     string // the state at the time Now
+	Failed    bool   // see order.Order.Failed
 	Submitter string
 	Since     time.Time
 	Before    uint64 // only orders with a lower number

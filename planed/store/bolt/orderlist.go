@@ -24,7 +24,7 @@ const orderScan = 4096
 func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
 	match := func(o *order.Order) bool {
 		return o.Sees(by) && (f.Machine == "" || o.Machine == f.Machine) && (f.ID == "" || o.ID == f.ID) &&
-			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter)
+			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter) && (!f.Failed || o.Failed(f.Now))
 	}
 	if f.Machine != "" && f.ID != "" {
 		err = s.db.View(func(t *bbolt.Tx) error {

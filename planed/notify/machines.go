@@ -1,0 +1,131 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+// trouble is a set of the following bits. Config.File contains their values.
+type trouble uint8
+
+const (
+	absent trouble = 1 << iota
+	blocked
+	cloned
+)
+
+// kinds selects the machines that have each kind of trouble.
+var kinds = map[trouble]store.Selection{absent: {Presence: wire.Absent}, blocked: {Readiness: wire.Blocked}, cloned: {CloneSuspected: true}}
+
+// condition is one kind of trouble of one machine.
+type condition struct {
+	machine string
+	kind    trouble // exactly one bit
+}
+
+// settling returns how long the beginning or the end of a condition must last before it is reported.
+func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
+	switch {
+	case !begins:
+		// A single check makes a machine present for Silence, so a return must last longer.
+		return n.Policy.Silence() * 3 / 2
+	case kind == blocked:
+		return n.Policy.Silence() / 2 // a start or an update often blocks a machine for some seconds
+	}
+	return 0
+}
+
+// compare sets n.waiting to the conditions that differ from the reported ones.
+func (n *Notifier) compare(ctx context.Context, now time.Time) error {
+	current := map[string]trouble{}
+	for id := range n.state.Reported {
+		current[id] = 0
+	}
+	for kind, sel := range kinds {
+		sel.Policy, sel.Now = n.Policy, now
+		found, err := n.Store.FindMachines(ctx, sel, wire.MachinePlace{}, math.MaxInt)
+		if err != nil {
+			return err
+		}
+		for _, m := range found {
+			current[m.ID] |= kind
+		}
+	}
+	waiting := map[condition]*scheduled{}
+	for id, has := range current {
+		differs := has ^ n.state.Reported[id]
+		if has&absent != 0 {
+			differs &^= blocked // the blockers of an absent machine are outdated
+		}
+		for kind := range kinds {
+			if c := (condition{id, kind}); differs&kind != 0 {
+				waiting[c] = cmp.Or(n.waiting[c], &scheduled{noticed: now, due: now.Add(n.settling(kind, has&kind != 0))})
+			}
+		}
+	}
+	n.waiting = waiting
+	return nil
+}
+
+func (n *Notifier) reportMachines(ctx context.Context) error {
+	now := time.Now()
+	if err := n.compare(ctx, now); err != nil {
+		return err
+	}
+	for c, s := range n.waiting {
+		if ctx.Err() != nil || time.Since(now) > roundLimit {
+			break
+		}
+		if now.Before(s.due) {
+			continue
+		}
+		doc, err := n.about(ctx, c.machine, s)
+		if err != nil {
+			return err
+		}
+		begins := n.state.Reported[c.machine]&c.kind == 0
+		if doc != nil && describe(doc, c.kind, begins) && !n.attempt(ctx, doc, s) {
+			continue
+		}
+		if n.state.Reported[c.machine] ^= c.kind; n.state.Reported[c.machine] == 0 {
+			delete(n.state.Reported, c.machine)
+		}
+		delete(n.waiting, c)
+		n.changed = true
+	}
+	return nil
+}
+
+// describe sets the event and the summary. It returns false if the change has no event.
+func describe(doc *wire.Notification, kind trouble, begins bool) bool {
+	m := doc.Machine
+	name := cmp.Or(m.Name, m.ID)
+	switch {
+	case kind == absent && begins:
+		doc.Event, doc.Summary = wire.NotifyAbsent, name+" is absent"
+		if m.Lifecycle.State == wire.LifecycleStopped {
+			doc.Summary += ": its agent was stopped"
+		}
+	case kind == absent:
+		doc.Event, doc.Summary = wire.NotifyReturned, name+" has returned"
+	case kind == blocked && begins:
+		var codes []string
+		for _, b := range m.Readiness.Blockers {
+			if b.Blocks() {
+				codes = append(codes, b.Code)
+			}
+		}
+		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+strings.Join(codes, ", ")
+	case kind == blocked:
+		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
+	case begins:
+		doc.Event, doc.Summary = wire.NotifyClone, "two machines seem to use the credential of "+name
+	}
+	return doc.Event != ""
+}

@@ -1,0 +1,132 @@
+// Package notify tells the operator about machines and orders that need a person.
+//
+// # Invariants
+//
+//   - A check never waits for a notification. Checks do not know this package: one goroutine reads the
+//     store in rounds, and holds no lock of the store while the operator's program runs.
+//   - Each state is reported once. A round compares the conditions of all machines with the reported
+//     ones, which a file keeps across restarts. So there is no queue of machine events that could
+//     overflow or become outdated.
+//   - A machine that changes back and forth is reported once, because a condition counts as over only
+//     after it has stayed away for a while (see Notifier.settling).
+//   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
+//     times. The file is written at the end of a round. A crash can therefore repeat the events of
+//     one round, but it loses none.
+//
+// The package must not know HTTP or how a message reaches a person.
+package notify
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/redact"
+	"fleet.example/fleet/planed/store"
+)
+
+// Store is the part of the plane's store that a Notifier reads.
+type Store interface {
+	FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
+	Machine(ctx context.Context, id string) (*machine.Row, error)
+	Epoch() machine.Epoch
+	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
+	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
+	AuditHead(ctx context.Context) (wire.AuditHead, error)
+}
+
+// Config configures a Notifier. All fields are required.
+type Config struct {
+	Store  Store
+	Policy machine.Policy
+	File   string        // keeps the reported conditions
+	URL    func() string // returns the URL of the plane
+	Send   func(context.Context, *wire.Notification) error
+	Log    hclog.Logger
+}
+
+// Notifier finds events and sends them one after another.
+type Notifier struct {
+	Config
+	state   state
+	changed bool                     // state differs from the file
+	waiting map[condition]*scheduled // conditions that began or ended, and are not reported yet
+}
+
+// scheduled is an event that waits to be sent.
+type scheduled struct {
+	noticed, due time.Time
+	failures     int
+}
+
+const (
+	// maxAttempts is how often an event is tried. The pauses double, so with the default policy the
+	// attempts take about eleven hours.
+	maxAttempts = 12
+	// roundLimit is how long a round starts programs for machines, and then again for orders.
+	roundLimit = 10 * time.Second
+)
+
+// Open returns a Notifier that continues where the last one ended.
+func Open(ctx context.Context, c Config) (*Notifier, error) {
+	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}}
+	head, err := c.Store.AuditHead(ctx)
+	if err != nil {
+		return nil, err
+	}
+	n.load(head.Seq)
+	n.save()
+	return n, nil
+}
+
+// Run sends notifications until ctx ends.
+func (n *Notifier) Run(ctx context.Context) {
+	rounds := time.NewTicker(n.Policy.MinGap())
+	defer rounds.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-rounds.C:
+		}
+		if err := errors.Join(n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+			n.Log.Error("cannot read the store for notifications", "error", err.Error())
+		}
+		n.save()
+	}
+}
+
+// about returns a notification without an event. It returns nil if the machine was deleted.
+func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.Notification, error) {
+	row, err := n.Store.Machine(ctx, id)
+	if _, gone := errors.AsType[*store.GoneError](err); gone || errors.Is(err, store.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticed}, Plane: n.URL(),
+		Machine: row.View(n.Policy, n.Store.Epoch(), time.Now())}, nil
+}
+
+// attempt sends a notification. If it returns false, the caller must try again at s.due.
+func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
+	err := n.Send(ctx, doc)
+	if err == nil || ctx.Err() != nil {
+		return err == nil
+	}
+	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", redact.Addresses(err.Error()))
+	if s.failures++; s.failures == maxAttempts {
+		log.Error("the notification program failed too often; dropping the event")
+		return true
+	}
+	pause := n.Policy.MinGap() << s.failures
+	s.due = time.Now().Add(pause)
+	log.Warn("the notification program failed", "retry_in", pause.String())
+	return false
+}

@@ -1,0 +1,201 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// plane is a store in memory, and the recipient of the notifications. The ID of a machine is its name.
+type plane struct {
+	t    *testing.T
+	file string
+	stop func()
+
+	mu      sync.Mutex
+	trouble map[string]trouble
+	orders  []*order.Order // each has one audit entry
+	refuse  string         // sending fails for this machine
+	sent    []string
+}
+
+func withPlane(t *testing.T, test func(*plane)) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &plane{t: t, file: filepath.Join(t.TempDir(), "notified.json"), trouble: map[string]trouble{"web": 0, "db": 0}}
+		p.start()
+		defer func() { p.stop() }()
+		test(p)
+	})
+}
+
+func (p *plane) start() {
+	ctx, cancel := context.WithCancel(p.t.Context())
+	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
+		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger()})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { n.Run(ctx) })
+	p.stop = func() { cancel(); wg.Wait() }
+}
+
+func (p *plane) locked(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+func (p *plane) set(id string, t trouble) { p.locked(func() { p.trouble[id] = t }) }
+
+func (p *plane) end(id, state string, exit *int) {
+	p.locked(func() { p.orders = append(p.orders, &order.Order{Machine: "web", ID: id, State: state, Exit: exit}) })
+}
+
+// expect lets the simulated time pass, and compares the summaries that were sent meanwhile.
+func (p *plane) expect(within time.Duration, want ...string) {
+	p.t.Helper()
+	time.Sleep(within)
+	synctest.Wait()
+	var got []string
+	p.locked(func() { got, p.sent = p.sent, nil })
+	if !slices.Equal(got, want) {
+		p.t.Fatalf("sent %q, want %q", got, want)
+	}
+}
+
+func (p *plane) send(_ context.Context, doc *wire.Notification) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if doc.Machine.ID == p.refuse {
+		return errors.New("the mail server is down")
+	}
+	p.sent = append(p.sent, doc.Summary)
+	return nil
+}
+
+func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.MachinePlace, _ int) (found []wire.MachinePlace, _ error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, t := range p.trouble {
+		if t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
+			found = append(found, wire.MachinePlace{ID: id})
+		}
+	}
+	return found, nil
+}
+
+func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, ok := p.trouble[id]; !ok {
+		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
+	}
+	return &machine.Row{ID: id, Told: machine.Told{Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
+}
+
+func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }
+
+func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.By) ([]*order.Order, uint64, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(p.orders), func(o *order.Order) bool { return o.ID != f.ID || f.Failed && !o.Failed(f.Now) }), 0, nil
+}
+
+func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, o := range p.orders[f.After:] {
+		a.Entries = append(a.Entries, wire.AuditEntry{Seq: f.After + uint64(i) + 1, Action: "order.end", Subject: "machine:web", Detail: map[string]string{"order": o.ID}})
+	}
+	return a, nil
+}
+
+func (p *plane) AuditHead(context.Context) (wire.AuditHead, error) {
+	return wire.AuditHead{Seq: uint64(len(p.orders))}, nil
+}
+
+func TestFlappingMachineIsReportedOnce(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.set("web", absent)
+		p.expect(10*time.Second, "web is absent")
+		for range 20 { // a single check gets through every three minutes
+			p.set("web", 0)
+			p.expect(2 * time.Minute)
+			p.set("web", absent)
+			p.expect(time.Minute)
+		}
+		p.set("web", 0)
+		p.expect(time.Hour, "web has returned")
+		p.set("web", absent|blocked)
+		p.expect(time.Hour, "web is absent")
+		p.locked(func() { delete(p.trouble, "web") })
+		p.expect(time.Hour) // a deleted machine has not returned
+	})
+}
+
+func TestShortBlockerIsNotReported(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.set("db", blocked)
+		p.expect(50 * time.Second)
+		p.set("db", 0)
+		p.expect(time.Hour)
+		p.set("db", blocked|cloned)
+		p.expect(time.Hour, "two machines seem to use the credential of db", "db is blocked: disk_floor")
+		p.set("db", 0)
+		p.expect(time.Hour, "db is no longer blocked")
+	})
+}
+
+func TestRestartRepeatsAndLosesNothing(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.set("db", absent)
+		p.end("a", wire.OrderDone, new(0))
+		p.end("b", wire.OrderDone, new(3))
+		p.end("c", wire.OrderCancelled, nil)
+		p.expect(time.Minute, "db is absent", "order b failed on web: exit code 3")
+		p.locked(func() { p.refuse = "web" })
+		p.end("d", wire.OrderExpired, nil)
+		p.expect(time.Minute)
+		p.stop()
+		p.refuse = ""
+		p.end("e", wire.OrderInterrupted, nil)
+		p.start()
+		p.expect(time.Hour, "order d failed on web: expired", "order e failed on web: interrupted")
+
+		p.stop()
+		if err := os.WriteFile(p.file, []byte(`{"reported":`), 0o600); err != nil {
+			p.t.Fatal(err)
+		}
+		p.start()
+		p.expect(time.Hour, "db is absent")
+	})
+}
+
+func TestFailedEventIsRetriedAndDelaysNoOther(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.refuse = "web" })
+		p.set("web", absent)
+		p.set("db", absent)
+		p.expect(10*time.Second, "db is absent")
+		p.expect(time.Hour)
+		p.locked(func() { p.refuse = "db" })
+		p.set("db", 0)
+		p.expect(12*time.Hour, "web is absent")
+		p.locked(func() { p.refuse = "" })
+		p.expect(24 * time.Hour) // the return of db was dropped
+	})
+}

@@ -1,0 +1,88 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// endedOrder is an order whose end is in the audit log, and which is not reported yet.
+type endedOrder struct {
+	Machine string `json:"machine"`
+	ID      string `json:"id"`
+	scheduled
+}
+
+const (
+	// maxOrders is the number of waiting orders at which collectOrders stops. Later orders stay in the
+	// audit log until there is room.
+	maxOrders = 10000
+	auditPage = 200
+)
+
+// collectOrders finds the ends of orders in the new entries of the audit log.
+func (n *Notifier) collectOrders(ctx context.Context) error {
+	for len(n.state.Orders) < maxOrders {
+		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPage})
+		if err != nil || len(log.Entries) == 0 {
+			return err
+		}
+		for _, e := range log.Entries {
+			if e.Action == "order.end" {
+				n.state.Orders = append(n.state.Orders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
+			}
+			n.state.Audit, n.changed = e.Seq, true
+		}
+	}
+	return nil
+}
+
+func (n *Notifier) reportOrders(ctx context.Context) error {
+	if err := n.collectOrders(ctx); err != nil {
+		return err
+	}
+	now := time.Now()
+	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= roundLimit; {
+		done, err := n.reportOrder(ctx, &n.state.Orders[i], now)
+		switch {
+		case err != nil:
+			return err
+		case done:
+			n.state.Orders, n.changed = slices.Delete(n.state.Orders, i, i+1), true
+		default:
+			i++
+		}
+	}
+	return nil
+}
+
+// reportOrder sends a notification if the order has failed.
+func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
+	if now.Before(e.due) {
+		return false, nil
+	}
+	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, Limit: 1, Now: now}, machine.By{Owner: true})
+	if err != nil || len(found) == 0 {
+		return true, err
+	}
+	e.noticed = found[0].EndedAt
+	doc, err := n.about(ctx, e.Machine, &e.scheduled)
+	if doc == nil {
+		return true, err
+	}
+	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().Opened)
+	why := cmp.Or(o.Code, o.State)
+	if o.Exit != nil {
+		why = fmt.Sprint("exit code ", *o.Exit)
+	}
+	doc.Event, doc.Order = wire.NotifyOrderFailed, &o
+	doc.Summary = fmt.Sprintf("order %s failed on %s: %s", o.ID, cmp.Or(o.MachineName, o.Machine), why)
+	return n.attempt(ctx, doc, &e.scheduled), nil
+}

@@ -1,0 +1,66 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	programTimeout = 30 * time.Second
+	maxStderr      = 1 << 10
+)
+
+// Program is the path of the operator's program.
+type Program string
+
+// Send runs the program with the notification on its standard input. If the program takes too long or
+// ctx ends, Send kills the program and its children.
+func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
+	input, err := json.Marshal(doc)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not end within %s", programTimeout))
+	defer cancel()
+	var stderr firstBytes
+	cmd := exec.CommandContext(ctx, string(p))
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(append(input, '\n')), &stderr
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), forPlanedOnly), "FLEET_EVENT="+doc.Event, "FLEET_SUMMARY="+doc.Summary)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = time.Second // a child in the background can keep standard error open
+	switch err = cmd.Run(); {
+	case err == nil, errors.Is(err, exec.ErrWaitDelay):
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case len(stderr) > 0:
+		return fmt.Errorf("%w: %s", err, printable.Line(strings.TrimSpace(string(stderr))))
+	}
+	return err
+}
+
+// forPlanedOnly reports whether a variable lets a process report its state to systemd.
+func forPlanedOnly(variable string) bool {
+	return strings.HasPrefix(variable, "NOTIFY_SOCKET=") || strings.HasPrefix(variable, "WATCHDOG_")
+}
+
+// firstBytes keeps the first maxStderr bytes and discards the rest.
+type firstBytes []byte
+
+func (b *firstBytes) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), maxStderr-len(*b))]...)
+	return len(p), nil
+}

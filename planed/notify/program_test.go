@@ -1,0 +1,53 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func script(t *testing.T, body string) Program {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "notify")
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+body), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return Program(path)
+}
+
+func TestFailureShowsStartOfStandardError(t *testing.T) {
+	t.Setenv("NOTIFY_SOCKET", "/run/notify")
+	p := script(t, `echo "$FLEET_EVENT,$FLEET_SUMMARY,$NOTIFY_SOCKET," >&2; yes | head -c 1000000 >&2; exit 3`)
+	err := p.Send(t.Context(), &wire.Notification{Event: wire.NotifyAbsent, Summary: "web is absent"})
+	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: machine.absent,web is absent,,") || len(err.Error()) > 4*maxStderr || strings.Contains(err.Error(), "\n") {
+		t.Fatalf("%.200v", err)
+	}
+}
+
+func TestHangingProgramIsKilledWithItsChildren(t *testing.T) {
+	p := script(t, `sleep 100000 >"$0.fifo" & wait`)
+	if err := syscall.Mkfifo(string(p)+".fifo", 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- p.Send(ctx, &wire.Notification{}) }()
+	child, err := os.Open(string(p) + ".fifo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer child.Close()
+	cancel()
+	io.Copy(io.Discard, child) // returns when the child has ended
+	if err := <-done; !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+}
