@@ -11,16 +11,13 @@ import (
 	"fleet.example/fleet/contrib/lab"
 )
 
-// TestPlaneWorksAsHardenedService runs the plane as docs/plane.md describes it. It uses
-// everything that the sandbox of the unit could break: a port below 1024, the metrics, an audit
-// sink outside its data directory, the watchdog, SIGHUP and a backup.
-func TestPlaneWorksAsHardenedService(t *testing.T) {
-	w := newWorld(t)
+// hardenedPlane starts a host whose plane runs under contrib/units/planed.service, and logs in there.
+// unit has further lines for the unit. files maps local files to their paths on the host.
+func (w *world) hardenedPlane(unit string, files map[string]string) *lab.Host {
+	files[filepath.Join(w.bin, "planed")] = "/usr/bin/planed"
+	files["../units/planed.service"] = "/etc/systemd/system/planed.service"
 	h := w.host(lab.HostSpec{Name: "plane", Prepare: func(root string) error {
-		for from, to := range map[string]string{
-			filepath.Join(w.bin, "planed"): "/usr/bin/planed",
-			"../units/planed.service":      "/etc/systemd/system/planed.service",
-		} {
+		for from, to := range files {
 			b, err := os.ReadFile(from)
 			if err == nil {
 				err = os.WriteFile(root+to, b, 0o755)
@@ -41,19 +38,27 @@ mkdir -p /etc/systemd/system/planed.service.d
 cat >/etc/systemd/system/planed.service.d/override.conf <<'END'
 [Service]
 ExecStart=
-ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
-WatchdogSec=1
+%s
 END
 systemctl daemon-reload
-systemctl enable --now planed || { systemctl status planed; journalctl -u planed -n 50; exit 1; }`, url))
+systemctl enable --now planed || { systemctl status planed; journalctl -u planed -n 50; exit 1; }`, url, unit))
 
 	invite := filepath.Join(w.dir, "invite")
 	if err := os.WriteFile(invite, []byte(w.sh(h, "root", "cat /var/lib/fleet/owner.invite")), 0o600); err != nil {
-		t.Fatal(err)
+		w.t.Fatal(err)
 	}
 	pin := strings.Fields(w.sh(h, "root", "runuser -u fleet -- planed status --data /var/lib/fleet | grep ^ca_pin"))[1]
 	w.must("fleet", "login", url, "--ca-pin", pin, "--invite-file", invite, "--key", w.lab.KeyPath())
+	return h
+}
 
+// TestPlaneWorksAsHardenedService runs the plane as docs/plane.md describes it. It uses
+// everything that the sandbox of the unit could break: a port below 1024, the metrics, an audit
+// sink outside its data directory, the watchdog, SIGHUP and a backup.
+func TestPlaneWorksAsHardenedService(t *testing.T) {
+	w := newWorld(t)
+	h := w.hardenedPlane(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
+WatchdogSec=1`, map[string]string{})
 	w.sh(h, "root", `set -e
 systemctl reload planed
 runuser -u fleet -- planed backup --data /var/lib/fleet /var/backups/fleet/plane.db

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"strings"
 	"testing"
@@ -74,6 +75,7 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 			if ok {
 				errOut = strings.Replace(errOut, pinned[:64], "PIN", 1)
 			}
+			errOut = strings.ReplaceAll(errOut, fmt.Sprintf("%x", sha256.Sum256(p.Certificate().Raw)), "FINGERPRINT")
 			got := fmt.Sprintf("$ fleet %s\n%s", line, out)
 			if errOut != "" {
 				got += "--- stderr\n" + errOut

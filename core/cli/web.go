@@ -2,24 +2,54 @@ package cli
 
 import (
 	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"net/http/httptrace"
+
+	"github.com/mdp/qrterminal/v3"
+	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/operator"
 )
 
 func webCommand() *command.Command {
 	return &command.Command{Name: "web", Group: groupSession, Summary: "print a link to log in to the plane's web pages",
 		Help: `The link works once, within two minutes. It logs the browser in as you for one hour, so do not
-share it. On the web page, you can enter the code of a machine to approve it.`,
-		Flags: command.JSONFlags(false),
-		Run: func(ctx context.Context, c *command.Call) error {
-			return onPlane(c, func(p *planeclient.Client) error {
-				l, err := p.WebLink(ctx)
-				return c.Show(l, err, func() error {
-					c.Notef("open this in your browser, before %s:", l.ExpiresAt)
-					_, err := c.Stdout.Println(l.URL)
-					return err
-				})
-			})
-		}}
+share it. The pages show machines, orders, the audit log and persons. You can also approve a
+machine there. On a terminal, fleet shows the link as a QR code too.`,
+		Flags: append(command.JSONFlags(false), &cli.BoolFlag{Name: "no-qr", Usage: "do not show the QR code"}),
+		Run:   runWeb}
 }
+
+func runWeb(ctx context.Context, c *command.Call) error {
+	plane, client, err := operator.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	signing(c, plane, client)
+	var verified *x509.Certificate
+	link, err := client.WebLink(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		if conn, ok := got.Conn.(*tls.Conn); ok {
+			verified = conn.ConnectionState().PeerCertificates[0]
+		}
+	}}))
+	return c.Show(link, err, func() error {
+		if command.IsTerminal(c.Stderr) && !c.Bool("no-qr") && len(link.URL) <= maxQR {
+			qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
+		}
+		if plane.RootsPEM() != "system" && verified != nil {
+			c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate")
+			c.Notef("there, and continue only if its SHA-256 fingerprint is:")
+			c.Notef("  %x", sha256.Sum256(verified.Raw))
+		}
+		c.Notef("open this in your browser, before %s:", link.ExpiresAt)
+		_, err := c.Stdout.Println(link.URL)
+		return err
+	})
+}
+
+// maxQR is the length of the longest link that gets a QR code. The encoder panics if a text does not fit.
+const maxQR = 500

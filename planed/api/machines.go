@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/redact"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -104,11 +103,8 @@ func admission(o identity.Admission) string {
 }
 
 func checkName(name string) error {
-	if err := wire.CheckName(name); err != nil {
-		return bad("name: %s", err)
-	}
-	if redact.LooksLikeAddress(name) {
-		return bad("%q looks like a network address, which the plane does not store", name)
+	if err := machine.CheckName(name); err != nil {
+		return bad("%s", err)
 	}
 	return nil
 }
@@ -117,13 +113,8 @@ func checkLabels(set map[string]string, remove []string) error {
 	if len(set) > machine.MaxLabels || len(remove) > machine.MaxLabels {
 		return machine.ErrTooManyLabels
 	}
-	for k, v := range set {
-		if wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
-			return bad("label %.64q: %s", k, wire.ErrName)
-		}
-		if redact.LooksLikeAddress(v) {
-			return bad("label %s: %q looks like a network address, which the plane does not store", k, v)
-		}
+	if err := machine.CheckLabels(set); err != nil {
+		return bad("%s", err)
 	}
 	for _, k := range remove {
 		if wire.CheckName(k) != nil {

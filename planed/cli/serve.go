@@ -2,9 +2,11 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/url"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
@@ -44,6 +46,7 @@ func serveCommand(version string) *command.Command {
 			&cli.Int64Flag{Name: "keep-connections", Value: 8192, Usage: "keep at most `N` connections open between requests"},
 			&cli.BoolFlag{Name: "require-touch", Usage: "require a touch of a security key to admit and approve machines"},
 			&cli.StringFlag{Name: "audit-sink", Usage: "copy the audit log to `FILE`, or to the system log if the value is syslog"},
+			&cli.StringFlag{Name: "notify", Usage: "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"},
 			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "debug, info, warn or error"},
 			&cli.BoolFlag{Name: "log-json", Usage: "write the log as JSON Lines"},
 			command.DurationFlag("test-floor", "for test labs only: lower the minimum time between checks from 10 s to `D`", 0),
@@ -107,6 +110,11 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 	if o.MetricsListen != "" {
 		if err := loopback(o.MetricsListen); err != nil {
 			return nil, err
+		}
+	}
+	if program := c.String("notify"); program != "" {
+		if o.Notify, err = exec.LookPath(program); err != nil {
+			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("name one executable file, without arguments")
 		}
 	}
 	level := hclog.LevelFromString(c.String("log-level"))

@@ -26,6 +26,7 @@ type Options struct {
 	GateSecondary   string
 	RequireTouch    bool
 	AuditSink       string
+	Notify          string // path of the notification program; empty: none
 	Version         string
 	Log             hclog.Logger
 }

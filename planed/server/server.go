@@ -35,6 +35,7 @@ import (
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/redact"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"
@@ -56,6 +57,7 @@ type Server struct {
 	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority  *authority
 	sink       *audit.Sink
+	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
 	conns      atomic.Int64
 	guard      *guard
@@ -158,11 +160,18 @@ func Start(o *Options) (_ *Server, err error) {
 	if err = s.openMaterial(); err != nil {
 		return nil, err
 	}
+	if o.Notify != "" {
+		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
+			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log})
+		if err != nil {
+			return nil, err
+		}
+	}
 	s.api = api.New(api.Config{
 		Gate: s.gate, Place: s.place, Trust: s.trust,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
-		Pages: web.New(web.Config{Store: s.store, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
+		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		Keep: func() bool { return s.conns.Load() <= o.KeepConnections },
 	})
@@ -324,6 +333,9 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 	if s.sink != nil {
 		s.wg.Go(func() { s.sink.Run(work, auditSource{s.store}) })
+	}
+	if s.notifier != nil {
+		s.wg.Go(func() { s.notifier.Run(work) })
 	}
 	if o.Policy.TestFloor > 0 {
 		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestFloor.String())

@@ -1,6 +1,7 @@
-// Package web serves the web pages of the plane. A person signs in, enters the code of a waiting
-// machine, sees what the machine reports about itself, and approves or denies it. Another page lists
-// orders. The plane renders the pages. They need no script and load only one stylesheet.
+// Package web serves the web pages of the plane. They show machines, orders, the audit log and
+// persons, and never more than the API shows to the same person. The only change that a page can make
+// is to approve or deny a waiting machine. The plane renders the pages. They need no script and load
+// only one stylesheet. The size of a page does not grow with the number of machines.
 //
 // # Signing in
 //
@@ -39,7 +40,6 @@ import (
 	"html/template"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -51,27 +51,35 @@ import (
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
 
-//go:embed pages.html style.css
+//go:embed *.html style.css
 var files embed.FS
 
 // Store is what the pages need from the plane's store.
 type Store interface {
 	store.Web
+	store.Lists
 	Logout(ctx context.Context, session secret.Digest, now time.Time) error
 	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
 	Decide(ctx context.Context, d store.Decision) (store.Decided, error)
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	Epoch() machine.Epoch
+	RotationState(ctx context.Context, kind string) (rotation.State, error)
+	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
+	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
+	AuditHead(ctx context.Context) (wire.AuditHead, error)
+	Persons(ctx context.Context, now time.Time) ([]store.PersonInfo, []store.Invited, error)
 }
 
 // Config configures the pages.
 type Config struct {
-	Store Store
-	URL   string // URL of the plane, which is the only allowed origin
+	Store  Store
+	Policy machine.Policy
+	URL    string // URL of the plane, which is the only allowed origin
 	// URLs returns all URLs of the plane. nil means that URL is the only one.
 	URLs func() []string
 	Now  func() time.Time
@@ -96,7 +104,6 @@ const (
 	pathDecide  = "/approve/decide"
 	pathSignOut = "/web/sign-out"
 	pathStyle   = "/web/style.css"
-	pathOrders  = "/orders"
 )
 
 // Pages are the web pages.
@@ -110,7 +117,7 @@ type Pages struct {
 
 // New returns the pages.
 func New(c Config) *Pages {
-	p := &Pages{Config: c, pages: template.Must(template.ParseFS(files, "pages.html"))}
+	p := &Pages{Config: c, pages: template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))}
 	rand.Read(p.key[:])
 	var err error
 	if p.style, err = files.ReadFile("style.css"); err != nil {
@@ -130,7 +137,12 @@ func (p *Pages) Handlers() map[string]http.Handler {
 		"GET " + wire.PathSignInPage:  p.bound(p.offer),
 		"POST " + wire.PathSignInPage: p.bound(p.signIn),
 		"POST " + pathSignOut:         p.bound(p.form(p.signOut)),
-		"GET " + pathOrders:           p.bound(p.orders),
+		"GET /{$}":                    p.bound(p.view("Overview", p.overview)),
+		"GET /machines":               p.bound(p.view("Machines", p.machines)),
+		"GET /machines/{id}":          p.bound(p.view("Machine", p.machine)),
+		"GET /orders":                 p.bound(p.view("Orders", p.orders)),
+		"GET /audit":                  p.bound(p.view("Audit", p.audit)),
+		"GET /persons":                p.bound(p.view("Persons", p.persons)),
 		"GET " + pathStyle: p.bound(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
 			w.Write(p.style)
@@ -167,21 +179,22 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 
 // page is the data for the template.
 type page struct {
-	Title   string
-	Person  string // the signed-in person
-	Token   string // token for the forms
-	Message string
-	Bad     bool   // Message reports a failure
-	Form    string // code | review | sign-in | how | orders | ""
-	Code    string
-	Link    string
-	Owner   string // owner of the link
-	Report  wire.EnrollReport
-	Expires string
-	Touch   bool
-	Machine string // the ID of the machine that was approved, or whose orders are shown
-	Orders  []shownOrder
-	More    bool // there are older orders
+	Title        string
+	Person       string // the signed-in person
+	Token        string // token for the forms
+	Message      string
+	Bad          bool   // Message reports a failure
+	Form         string // code | review | sign-in | how | ""
+	Code         string
+	Link         string
+	Owner        string // owner of the link
+	Report       wire.EnrollReport
+	Expires      string
+	Touch        bool
+	Machine      string // the ID of the machine that was approved
+	Name, Labels string // the values in the form for an approval
+	View         string // the template in views.html that shows Data
+	Data         any
 }
 
 func (p *Pages) show(w http.ResponseWriter, status int, v page) {
@@ -266,92 +279,6 @@ func (p *Pages) signedOut(w http.ResponseWriter, status int) {
 	p.show(w, status, page{Title: "Sign in", Form: "how"})
 }
 
-// start is GET /approve.
-func (p *Pages) start(w http.ResponseWriter, r *http.Request) {
-	v, ok := p.visitor(r)
-	if !ok {
-		p.signedOut(w, http.StatusOK)
-		return
-	}
-	p.show(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
-}
-
-// refused explains why a code did not work. Used, expired, refused and unknown
-// codes look the same (R7).
-func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
-	out := page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true}
-	status := http.StatusServiceUnavailable
-	var blocked *store.BlockedError
-	var living *store.LivingError
-	switch {
-	case errors.Is(err, store.ErrNoCode):
-		status, out.Message = http.StatusNotFound, "No machine is waiting with this code. Compare it with the code on the machine. A code works once and for ten minutes."
-	case errors.As(err, &blocked):
-		status = http.StatusTooManyRequests
-		minutes := int((blocked.Wait + time.Minute - 1) / time.Minute)
-		w.Header().Set("Retry-After", strconv.Itoa(60*minutes))
-		out.Message = "Too many wrong codes. Try again in " + strconv.Itoa(minutes) + " minutes."
-	case errors.As(err, &living):
-		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
-	case errors.Is(err, store.ErrSessionEnded):
-		p.signedOut(w, http.StatusUnauthorized)
-		return
-	case errors.Is(err, machine.ErrNotYours):
-		status, out.Message = http.StatusForbidden, "This installation belongs to another person."
-	default:
-		p.Log.Error("cannot look up a code", "error", err.Error())
-		out.Message = "The plane cannot answer now. Try again later."
-	}
-	p.show(w, status, out)
-}
-
-// look is POST /approve/look.
-func (p *Pages) look(w http.ResponseWriter, r *http.Request, v visitor) {
-	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
-	req, err := p.Store.Look(r.Context(), d, v.by(), p.Now())
-	if err != nil {
-		p.refused(w, v, err)
-		return
-	}
-	left := int((req.ExpiresAt.Sub(p.Now()) + time.Minute - 1) / time.Minute)
-	p.show(w, http.StatusOK, page{Title: "Is this your machine?", Person: v.Person, Token: p.formToken(v), Form: "review", Code: wire.ShowCode(normal), Report: req.Report,
-		Expires: strconv.Itoa(left), Touch: p.RequireTouch})
-}
-
-// decide is POST /approve/decide.
-func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
-	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
-	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was refused. It only learns that its request has ended."}
-	switch {
-	case !dec.Approve && r.PostFormValue("decision") != "deny":
-		p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true, Message: "Choose approve or deny."})
-		return
-	case dec.Approve && p.RequireTouch:
-		p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
-			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.ShowCode(normal)})
-		return
-	}
-	if p.Deciding != nil {
-		if wait := p.Deciding(v.session, v.Principal); wait > 0 {
-			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			p.show(w, http.StatusTooManyRequests, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
-				Message: "You have made too many changes. Try again later."})
-			return
-		}
-	}
-	did, err := p.Store.Decide(r.Context(), dec)
-	if err != nil {
-		p.refused(w, v, err)
-		return
-	}
-	if dec.Approve {
-		done.Title, done.Machine = "Admitted", did.Row.ID
-		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
-	}
-	p.show(w, http.StatusOK, done)
-}
-
 // offer is GET /web/sign-in. It does not use up the link.
 func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
@@ -394,7 +321,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	p.Log.Info("signed in to the web pages", "person", who.Name)
 	p.setCookie(w, cookieForm, "", 0)
 	p.setCookie(w, cookieSession, session.Reveal(), Life)
-	http.Redirect(w, r, wire.PathApprovePage, http.StatusSeeOther)
+	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
 // signOut is POST /web/sign-out.

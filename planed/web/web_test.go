@@ -64,7 +64,7 @@ func newSite(t *testing.T) *site {
 	mux := http.NewServeMux()
 	s.srv = httptest.NewTLSServer(mux)
 	t.Cleanup(s.srv.Close)
-	s.pages = New(Config{Store: s.store, URL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
+	s.pages = New(Config{Store: s.store, Policy: machine.Policy{Interval: 30 * time.Second}, URL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
 	for pattern, h := range s.pages.Handlers() {
 		mux.Handle(pattern, h)
 	}
@@ -138,7 +138,7 @@ func (b *browser) signIn(person string) string {
 	link := b.link(person).Reveal()
 	offer := b.do("GET", "/web/sign-in?link="+link, nil)
 	a := b.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {offer.token(b.t)}})
-	if a.StatusCode != http.StatusSeeOther || a.Header.Get("Location") != "/approve" {
+	if a.StatusCode != http.StatusSeeOther || a.Header.Get("Location") != "/" {
 		b.t.Fatal(a.StatusCode, a.body)
 	}
 	return b.do("GET", "/approve", nil).token(b.t)
@@ -433,7 +433,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 				t.Errorf("%s: %s is %q", name, k, got)
 			}
 		}
-		if l := a.Header.Get("Location"); l != "" && l != "/approve" {
+		if l := a.Header.Get("Location"); l != "" && l != "/" {
 			t.Errorf("%s: redirected to %s", name, l)
 		}
 		shown := a.body

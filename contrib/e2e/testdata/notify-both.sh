@@ -1,0 +1,4 @@
+#!/bin/sh
+set -e
+webhook.sh
+mail.sh </dev/null

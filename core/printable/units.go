@@ -1,0 +1,30 @@
+package printable
+
+import (
+	"fmt"
+	"time"
+)
+
+// Age formats a duration as one short word: 90s, 5m, 30h, 4d. A negative duration becomes 0s.
+func Age(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%ds", max(0, d/time.Second))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	}
+	return fmt.Sprintf("%dd", d/(24*time.Hour))
+}
+
+// Size formats a number of bytes as one word: 512MiB, 7.5GiB.
+func Size(n int64) string {
+	switch {
+	case n < 1<<30:
+		return fmt.Sprintf("%dMiB", n>>20)
+	case n < 1<<40:
+		return fmt.Sprintf("%.1fGiB", float64(n)/(1<<30))
+	}
+	return fmt.Sprintf("%.1fTiB", float64(n)/(1<<40))
+}

@@ -1,0 +1,35 @@
+package machine
+
+import (
+	"fmt"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/redact"
+)
+
+// CheckName returns an error if a person cannot give this name to a machine.
+func CheckName(name string) error {
+	if err := wire.CheckName(name); err != nil {
+		return fmt.Errorf("name: %w", err)
+	}
+	if redact.LooksLikeAddress(name) {
+		return fmt.Errorf("%q looks like a network address, which the plane does not store", name)
+	}
+	return nil
+}
+
+// CheckLabels returns an error if a person cannot give these labels to a machine.
+func CheckLabels(labels map[string]string) error {
+	if len(labels) > MaxLabels {
+		return ErrTooManyLabels
+	}
+	for k, v := range labels {
+		if wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
+			return fmt.Errorf("label %.64q: %w", k, wire.ErrName)
+		}
+		if redact.LooksLikeAddress(v) {
+			return fmt.Errorf("label %s: %q looks like a network address, which the plane does not store", k, v)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package web
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// start is GET /approve.
+func (p *Pages) start(w http.ResponseWriter, r *http.Request) {
+	v, ok := p.visitor(r)
+	if !ok {
+		p.signedOut(w, http.StatusOK)
+		return
+	}
+	p.show(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
+}
+
+// refused explains why a code did not work. Used, expired, refused and unknown
+// codes look the same (R7).
+func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
+	out := page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true}
+	status := http.StatusServiceUnavailable
+	var blocked *store.BlockedError
+	var living *store.LivingError
+	switch {
+	case errors.Is(err, store.ErrNoCode):
+		status, out.Message = http.StatusNotFound, "No machine is waiting with this code. Compare it with the code on the machine. A code works once and for ten minutes."
+	case errors.As(err, &blocked):
+		status = http.StatusTooManyRequests
+		minutes := int((blocked.Wait + time.Minute - 1) / time.Minute)
+		w.Header().Set("Retry-After", strconv.Itoa(60*minutes))
+		out.Message = "Too many wrong codes. Try again in " + strconv.Itoa(minutes) + " minutes."
+	case errors.As(err, &living):
+		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
+	case errors.Is(err, store.ErrSessionEnded):
+		p.signedOut(w, http.StatusUnauthorized)
+		return
+	case errors.Is(err, machine.ErrNotYours):
+		status, out.Message = http.StatusForbidden, "This installation belongs to another person."
+	default:
+		p.Log.Error("cannot look up a code", "error", err.Error())
+		out.Message = "The plane cannot answer now. Try again later."
+	}
+	p.show(w, status, out)
+}
+
+// look is POST /approve/look.
+func (p *Pages) look(w http.ResponseWriter, r *http.Request, v visitor) { p.review(w, r, v, nil) }
+
+// review shows the waiting machine, and what is wrong with the form that the person has sent.
+func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong error) {
+	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
+	req, err := p.Store.Look(r.Context(), d, v.by(), p.Now())
+	if err != nil {
+		p.refused(w, v, err)
+		return
+	}
+	left := int((req.ExpiresAt.Sub(p.Now()) + time.Minute - 1) / time.Minute)
+	status, out := http.StatusOK, page{Title: "Is this your machine?", Person: v.Person, Token: p.formToken(v), Form: "review", Code: wire.ShowCode(normal), Report: req.Report,
+		Expires: strconv.Itoa(left), Touch: p.RequireTouch, Name: r.PostFormValue("name"), Labels: r.PostFormValue("labels")}
+	if wrong != nil {
+		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+wrong.Error()+"."
+	}
+	p.show(w, status, out)
+}
+
+// decide is POST /approve/decide.
+func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
+	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
+	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
+	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was refused. It only learns that its request has ended."}
+	switch {
+	case !dec.Approve && r.PostFormValue("decision") != "deny":
+		p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true, Message: "Choose approve or deny."})
+		return
+	case dec.Approve && p.RequireTouch:
+		p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+			Message: "This plane requires a touch of your security key, which this page cannot request. Run: fleet approve " + wire.ShowCode(normal)})
+		return
+	case dec.Approve:
+		var err error
+		if dec.Name, dec.Labels, err = naming(r); err != nil {
+			p.review(w, r, v, err)
+			return
+		}
+	}
+	if p.Deciding != nil {
+		if wait := p.Deciding(v.session, v.Principal); wait > 0 {
+			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
+			p.show(w, http.StatusTooManyRequests, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
+				Message: "You have made too many changes. Try again later."})
+			return
+		}
+	}
+	did, err := p.Store.Decide(r.Context(), dec)
+	if err != nil {
+		p.refused(w, v, err)
+		return
+	}
+	if dec.Approve {
+		done.Title, done.Machine = "Admitted", did.Row.ID
+		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
+		if p.nameIsTaken(r, did.Row) {
+			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or run: fleet rename " + did.Row.ID + " NAME"
+		}
+	}
+	p.show(w, http.StatusOK, done)
+}
+
+// naming reads the name and the labels of an approval.
+func naming(r *http.Request) (name string, labels map[string]string, err error) {
+	if name = strings.TrimSpace(r.PostFormValue("name")); name != "" {
+		if err := machine.CheckName(name); err != nil {
+			return "", nil, err
+		}
+	}
+	labels = map[string]string{}
+	for pair := range strings.FieldsSeq(strings.ReplaceAll(r.PostFormValue("labels"), ",", " ")) {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return "", nil, fmt.Errorf("the label %.64q must have the form KEY=VALUE", pair)
+		}
+		labels[key] = value
+	}
+	return name, labels, machine.CheckLabels(labels)
+}
+
+// nameIsTaken reports whether another machine has the name of this one.
+func (p *Pages) nameIsTaken(r *http.Request, row *machine.Row) bool {
+	found, _ := p.Store.FindMachines(r.Context(), p.selection(store.Selection{Name: row.Name}), wire.MachinePlace{}, 2)
+	return row.Name != "" && len(found) > 1
+}

@@ -1,0 +1,111 @@
+package web
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+)
+
+var pictures = flag.String("pictures", "", "write a picture of each page to this `directory`")
+
+// tab is a page in headless Chromium.
+type tab struct {
+	t   *testing.T
+	ctx context.Context
+}
+
+// chromium starts a browser that can reach only loopback, and trusts the key of the site.
+func (s *site) chromium() tab {
+	program, err := exec.LookPath("chromium")
+	if err != nil || testing.Short() {
+		s.t.Skip("needs chromium, and a run without -short")
+	}
+	key := sha256.Sum256(s.srv.Certificate().RawSubjectPublicKeyInfo)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	s.t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.DisableGPU,
+		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
+		chromedp.Flag("ignore-certificate-errors-spki-list", base64.StdEncoding.EncodeToString(key[:])))...)
+	s.t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewContext(ctx)
+	s.t.Cleanup(cancel)
+	must(s.t, chromedp.Do(ctx))
+	return tab{s.t, ctx}
+}
+
+// reach runs steps that load another page. The page must contain the text, and fit a desktop and a phone.
+func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
+	b.t.Helper()
+	_, err := chromedp.RunResponse(b.ctx, steps...)
+	must(b.t, err)
+	got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("main").innerText`))
+	if err != nil || !strings.Contains(got, text) {
+		b.t.Fatalf("%s: want %q, got %q (%v)", name, text, got, err)
+	}
+	for _, screen := range []struct {
+		width          int64
+		scheme, accent string
+	}{{400, "dark", "#7db4ff"}, {960, "light", "#0b63ce"}} {
+		must(b.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(screen.width, 560)))
+		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}}})
+		must(b.t, err)
+		got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](
+			`document.documentElement.scrollWidth > innerWidth ? "too wide" : getComputedStyle(document.body).getPropertyValue("--accent")`))
+		if err != nil || got != screen.accent {
+			b.t.Errorf("%s at %d pixels: got %q (%v), want the color %s", name, screen.width, got, err, screen.accent)
+		}
+		if *pictures != "" {
+			png, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
+			must(b.t, err)
+			must(b.t, os.WriteFile(filepath.Join(*pictures, name+"-"+screen.scheme+".png"), png, 0o644))
+		}
+	}
+}
+
+// click activates an element. It uses no position, which would be outdated while the screen changes.
+func click(selector string) chromedp.Action[chromedp.Void] {
+	return chromedp.SendKeys(chromedp.CSS(selector), "\r")
+}
+
+func enter(selector, text string) chromedp.Action[chromedp.Void] {
+	return chromedp.SendKeys(chromedp.CSS(selector), text)
+}
+
+func TestPersonUsesPagesInChromium(t *testing.T) { // R7
+	s := newSite(t)
+	b := s.chromium()
+	expired := s.link("dana").Reveal()
+	s.smallFleet()
+	b.reach("signed-out", "fleet web", chromedp.Navigate(s.srv.URL))
+	b.reach("expired", "no longer valid", chromedp.Navigate(s.srv.URL+"/web/sign-in?link="+expired))
+	b.reach("sign-in", "Sign in as dana", chromedp.Navigate(s.srv.URL+"/web/sign-in?link="+s.link("dana").Reveal()))
+	b.reach("overview", "Needs attention", click("button.main"))
+	b.reach("blocked", "db-1", click(`a[href$="state=blocked"]`))
+	b.reach("machine", "The machine suggests: delete files", click("tbody a"))
+	for path, text := range map[string]string{"machines": "kiosk-3", "orders": "exit code 3", "audit": "person.web_login", "persons": "owner"} {
+		b.reach(path, text, click(`nav a[href="/`+path+`"]`))
+	}
+
+	b.reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
+	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
+	b.reach("denied", "The machine was refused", click("[value=deny]"))
+	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
+	b.reach("admitted", "belongs to you", enter("#name", "till-1"), enter("#labels", "env=shop"), click("[value=approve]"))
+	b.reach("new-machine", "till-1", click("main a"))
+	b.reach("shop", "till-1", click(`dd a[href$="shop"]`))
+	if n, _ := s.machines(); n != 8 {
+		t.Errorf("%d machines, want the first seven and the approved one", n)
+	}
+	b.reach("signed-out", "You are signed out", click("header button"))
+}

@@ -1,0 +1,119 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// state is a choice in the filter of the list of machines.
+type state struct {
+	Key, Title string
+	selection  store.Selection
+}
+
+var states = []state{
+	{"", "Any", store.Selection{}},
+	{"accepting", "Accepting", store.Selection{Accepting: new(true)}},
+	{"silent", "Silent", store.Selection{Lifecycle: wire.LifecycleUnknown}},
+	{"blocked", "Blocked", store.Selection{Readiness: wire.Blocked}},
+	{"clone", "Suspected clones", store.Selection{CloneSuspected: true}},
+	{"never", "Never checked", store.Selection{Presence: wire.Never}},
+	{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
+}
+
+// stateOf returns the most important state of a machine as one word.
+func stateOf(m wire.Machine) string {
+	switch {
+	case m.CloneSuspected:
+		return "clone"
+	case m.Lifecycle.State == wire.LifecycleUnknown:
+		return "silent"
+	case m.Lifecycle.State != wire.LifecycleRunning:
+		return m.Lifecycle.State
+	}
+	return m.Readiness.State
+}
+
+// selection adds the values that decide presence.
+func (p *Pages) selection(sel store.Selection) store.Selection {
+	sel.Policy, sel.Now = p.Policy, p.Now()
+	return sel
+}
+
+// find returns at most limit machines. If there are more, next is the place of the last returned one.
+func (p *Pages) find(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (all []wire.Machine, next string, err error) {
+	places, err := p.Store.FindMachines(ctx, p.selection(sel), after, limit+1)
+	if err != nil {
+		return nil, "", err
+	}
+	if len(places) > limit {
+		places, next = places[:limit], places[limit-1].String()
+	}
+	all, err = p.read(ctx, sel, places)
+	return all, next, err
+}
+
+func (p *Pages) read(ctx context.Context, sel store.Selection, places []wire.MachinePlace) (all []wire.Machine, err error) {
+	err = p.Store.ReadMachines(ctx, p.selection(sel), places, func(r *machine.Row) error {
+		all = append(all, r.View(p.Policy, p.Store.Epoch(), p.Now()))
+		return nil
+	})
+	return all, err
+}
+
+// machineList is the data of the page Machines.
+type machineList struct {
+	Name, Labels, Owner, State string // the filter
+	States                     []state
+	Machines                   []wire.Machine
+	Next                       string // link to the next page
+}
+
+// machines is GET /machines.
+func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
+	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
+	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: states}
+	i := slices.IndexFunc(states, func(s state) bool { return s.Key == out.State })
+	if i < 0 {
+		return out, badAddress("state")
+	}
+	after, ok := wire.ParseMachinePlace(field("after"))
+	if !ok && field("after") != "" {
+		return out, badAddress("position")
+	}
+	sel := states[i].selection
+	if sel.NamePrefix, sel.Owner = out.Name, out.Owner; strings.HasPrefix(out.Name, wire.MachineIDPrefix) {
+		sel.NamePrefix, sel.Prefix = "", out.Name
+	}
+	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
+		return out, &refusal{http.StatusBadRequest, "Labels must have the form env=prod,role!=db."}
+	}
+	if out.Machines, out.Next, err = p.find(r.Context(), sel, after, pageRows); out.Next != "" {
+		out.Next = nextPage(r, "after", out.Next)
+	}
+	return out, err
+}
+
+// machine is GET /machines/{id}.
+func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
+	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
+	if gone, ok := errors.AsType[*store.GoneError](err); ok {
+		return nil, &refusal{http.StatusGone, fmt.Sprintf("This machine was deleted by %s at %s UTC.", gone.Deleted.By, gone.Deleted.At.UTC().Format(time.DateTime))}
+	}
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, &refusal{http.StatusNotFound, "No machine has this ID."}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return row.View(p.Policy, p.Store.Epoch(), p.Now()), nil
+}

@@ -1,0 +1,146 @@
+package web
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	cardRows  = 8  // machines or orders on one card
+	maxGroups = 24 // cards for the values of a label
+	maxKeys   = 20 // labels that the page offers for grouping
+)
+
+// overviewPage is the data of the page Overview.
+type overviewPage struct {
+	store.Counts
+	Attention  []card
+	Stragglers map[string][]wire.Machine // by the kind of material
+	Failed     []shownOrder
+	By         string   // the label that forms the groups
+	Keys       []string // the labels in use
+	Groups     []card
+}
+
+// card shows the first machines of a list.
+type card struct {
+	Title, Link string
+	Count       int
+	Machines    []wire.Machine
+}
+
+func (p *Pages) card(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c card, err error) {
+	c = card{Title: title, Link: "/machines?" + query.Encode(), Count: count}
+	c.Machines, _, err = p.find(ctx, sel, wire.MachinePlace{}, cardRows)
+	return c, err
+}
+
+// overview is GET /. The query parameter "by" names the label for the groups.
+func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
+	ctx, out := r.Context(), &overviewPage{By: r.FormValue("by")}
+	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
+		return nil, err
+	}
+	if out.By != "" && wire.CheckName(out.By) != nil {
+		return nil, badAddress("label")
+	}
+	if out.By == "" && len(out.Keys) > 0 {
+		out.By = out.Keys[max(0, slices.Index(out.Keys, "env"))]
+	}
+	census, err := p.Store.Census(ctx, p.selection(store.Selection{}), out.By)
+	if err != nil {
+		return nil, err
+	}
+	out.Counts = census.Counts
+	if out.Attention, err = p.attention(ctx, census.Counts); err != nil {
+		return nil, err
+	}
+	if out.Stragglers, err = p.stragglers(ctx); err != nil {
+		return nil, err
+	}
+	if out.Failed, _, err = p.findOrders(ctx, store.OrderFilter{Failed: true, Since: p.Now().Add(-failedWithin), Limit: cardRows}, v); err != nil {
+		return nil, err
+	}
+	out.Groups, err = p.groups(ctx, census, out.By)
+	return out, err
+}
+
+// failedWithin is the age up to which a failed order needs attention. It is a day more than the default
+// expiry, so that the page shows expired orders too.
+const failedWithin = 8 * 24 * time.Hour
+
+func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ error) {
+	counts := map[string]int{"silent": n.Silent, "blocked": n.Blocked, "clone": n.Clones, "never": n.Never}
+	for _, s := range states {
+		if counts[s.Key] == 0 {
+			continue
+		}
+		c, err := p.card(ctx, s.Title, counts[s.Key], s.selection, url.Values{"state": {s.Key}})
+		if err != nil {
+			return nil, err
+		}
+		cards = append(cards, c)
+	}
+	return cards, nil
+}
+
+// stragglers returns the first machines that each running rotation waits for.
+func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, error) {
+	all := map[string][]wire.Machine{}
+	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
+		s, err := p.Store.RotationState(ctx, kind)
+		if err != nil {
+			return nil, err
+		}
+		if !s.Running() {
+			continue
+		}
+		ids, err := p.Store.Behind(ctx, kind, s.Moved, cardRows+len(s.Run.Leave))
+		if err != nil {
+			return nil, err
+		}
+		var places []wire.MachinePlace
+		for _, id := range slices.DeleteFunc(ids, s.Left) {
+			places = append(places, wire.MachinePlace{ID: id})
+		}
+		if len(places) == 0 {
+			continue
+		}
+		if all[kind], err = p.read(ctx, store.Selection{}, places[:min(len(places), cardRows)]); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// groups returns a card for each of the first values of a label, and one for all other machines.
+func (p *Pages) groups(ctx context.Context, census store.Census, key string) (cards []card, _ error) {
+	add := func(title, selector string, count int) error {
+		labels, err := wire.ParseSelector(selector)
+		if err != nil || count == 0 {
+			return err
+		}
+		c, err := p.card(ctx, title, count, store.Selection{Labels: labels}, url.Values{"labels": {selector}})
+		cards = append(cards, c)
+		return err
+	}
+	values := slices.Sorted(maps.Keys(census.Groups))
+	title, others, rest := "All", []string{}, census.All
+	for _, value := range values[:min(len(values), maxGroups)] {
+		count := census.Groups[value].All
+		if err := add(key+"="+value, key+"="+value, count); err != nil {
+			return nil, err
+		}
+		title, others, rest = "Others", append(others, key+"!="+value), rest-count
+	}
+	err := add(title, strings.Join(others, ","), rest)
+	return cards, err
+}

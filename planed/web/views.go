@@ -1,0 +1,91 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"html/template"
+	"net/http"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/printable"
+)
+
+const (
+	pageRows    = 100 // the maximum number of rows in a list
+	viewTimeout = 20 * time.Second
+)
+
+// functions are for the templates.
+var functions = template.FuncMap{
+	"line":  printable.Line,
+	"size":  printable.Size,
+	"state": stateOf,
+	"ago": func(seconds *float64) string {
+		if seconds == nil {
+			return "never"
+		}
+		return printable.Age(time.Duration(*seconds)*time.Second) + " ago"
+	},
+	"utc": func(t interface{ UTC() time.Time }) string {
+		if t.UTC().IsZero() {
+			return "never"
+		}
+		return t.UTC().Format(time.DateTime)
+	},
+}
+
+// refusal is an error that the person sees.
+type refusal struct {
+	status  int
+	message string
+}
+
+func (r *refusal) Error() string { return r.message }
+
+func badAddress(part string) error {
+	return &refusal{http.StatusBadRequest, "The address of this page does not contain a valid " + part + "."}
+}
+
+// view returns the handler of a page that only reads. name is its title and its template in views.html.
+// read returns the data for the template. It can return data together with a *refusal.
+func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, ok := p.visitor(r)
+		if !ok {
+			p.signedOut(w, http.StatusOK)
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)
+		defer cancel()
+		data, err := read(r.WithContext(ctx), v)
+		status, out := http.StatusOK, page{Title: name, Person: v.Person, Token: p.formToken(v), Bad: err != nil}
+		if refused, ok := errors.AsType[*refusal](err); ok {
+			status, out.Message = refused.status, refused.message
+		} else if err != nil {
+			p.Log.Error("cannot read the store for a page", "page", name, "error", err.Error())
+			status, out.Message, data = http.StatusServiceUnavailable, "The plane cannot answer now. Try again later.", nil
+		}
+		if data != nil {
+			out.View, out.Data = name, data
+		}
+		p.show(w, status, out)
+	}
+}
+
+// nextPage returns the query of the request with one changed parameter.
+func nextPage(r *http.Request, key, value string) string {
+	q := r.URL.Query()
+	q.Set(key, value)
+	return "?" + q.Encode()
+}
+
+// before returns the query parameter that selects an older page, or 0.
+func before(r *http.Request) (uint64, error) {
+	text := r.FormValue("before")
+	n, err := strconv.ParseUint(text, 10, 63)
+	if err != nil && text != "" {
+		return 0, badAddress("position")
+	}
+	return n, nil
+}

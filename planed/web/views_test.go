@@ -1,0 +1,162 @@
+package web
+
+import (
+	"encoding/json"
+	"fmt"
+	"html"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store"
+)
+
+// admit adds a machine whose secret is its name, and returns its ID.
+func (s *site) admit(name, env string) string {
+	s.t.Helper()
+	labels := map[string]string{"role": strings.TrimRight(name, "-0123456789")}
+	if env != "" {
+		labels["env"] = env
+	}
+	m, err := s.store.Admit(s.t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.Of(name).Digest(),
+		Name: name, Labels: labels}, s.clock.Now())
+	must(s.t, err)
+	return m.Row.ID
+}
+
+// running adds a machine that has just checked.
+func (s *site) running(name, env string, blockers ...wire.Blocker) string {
+	s.t.Helper()
+	id := s.admit(name, env)
+	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: blockers}, Capacity: &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20}}
+	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running"}}`), body))
+	_, err := s.store.Check(s.t.Context(), store.Check{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
+		Check: machine.Check{Presented: machine.Bearer(secret.Of(name).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: s.clock.Now()}})
+	must(s.t, err)
+	return id
+}
+
+// smallFleet adds a silent machine, a blocked one, one with a failed order, and some without trouble.
+func (s *site) smallFleet() {
+	s.t.Helper()
+	s.running("kiosk-2", "shop")
+	s.clock.Advance(25 * time.Minute)
+	s.running("db-1", "prod", wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock, Detail: "200 MiB are free; work needs 256 MiB", Remedy: "delete files on the machine"})
+	for name, env := range map[string]string{"web-1": "prod", "web-2": "prod", "kiosk-1": "shop", "kiosk-3": "shop"} {
+		s.running(name, env)
+	}
+	ctx, now := s.t.Context(), s.clock.Now()
+	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.Of("laptop").Digest()), At: now}
+	for id, exit := range map[string]int{"cleanup": 0, "backup": 3} {
+		_, _, err := s.store.SubmitOrder(ctx, &wire.OrderSubmission{Machine: laptop.Machine, ID: id, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}, s.by["dana"], now)
+		must(s.t, err)
+		_, err = s.store.ClaimOrder(ctx, laptop, order.Claim{Idle: true})
+		must(s.t, err)
+		_, err = s.store.ReportOrder(ctx, laptop, id, &wire.OrderReport{State: wire.OrderDone, Exit: &exit})
+		must(s.t, err)
+	}
+}
+
+var tags = regexp.MustCompile(`<[^>]*>`)
+
+// shows checks the status, and that the text of the page contains the phrases.
+func (a answer) shows(t *testing.T, status int, phrases ...string) {
+	t.Helper()
+	text := strings.Join(strings.Fields(tags.ReplaceAllString(a.body, " ")), " ")
+	for _, want := range phrases {
+		if a.StatusCode != status || !strings.Contains(text, want) {
+			t.Errorf("%s: want status %d and %q, got %d: %s", a.Request.URL, status, want, a.StatusCode, text)
+		}
+	}
+}
+
+func TestOverviewBeginsWithTrouble(t *testing.T) {
+	s := newSite(t)
+	b := s.browser()
+	b.signIn("dana")
+	b.do("GET", "/", nil).shows(t, 200, "There are no machines yet")
+	s.smallFleet()
+	b.do("GET", "/", nil).shows(t, 200, "5 of 7 machines accept work",
+		"Needs attention Silent 1 kiosk-2 last check 25m ago Blocked 1 db-1 disk_floor Failed orders backup on laptop exit code 3 Machines",
+		"env=prod 3 db-1 disk_floor web-1 ready web-2 ready env=shop 3", "Others 1 laptop ready")
+	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
+	_, err := s.store.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
+		if _, err := st.Adopt(rotation.Holding{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
+			return nil, err
+		}
+		return st.Start(rotation.Begin{By: "person:dana"}, s.clock.Now())
+	})
+	must(t, err)
+	b.do("GET", "/", nil).shows(t, 200, "Stragglers of a rotation", "fleet rotate gate --status")
+}
+
+func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
+	s := newSite(t)
+	id := s.running("hidden", "prod", wire.Blocker{Code: "x", Detail: "<script>", Remedy: "<script>"})
+	stranger, dana := s.browser(), s.browser()
+	dana.signIn("dana")
+	for path, content := range map[string]string{"/": "hidden", "/machines": "hidden", "/machines/" + id: "The machine suggests: &lt;script&gt;",
+		"/audit": "machine.admit hidden person:dana", "/persons": "mo owner"} {
+		if a := stranger.do("GET", path, nil); a.body != stranger.do("GET", "/approve", nil).body {
+			t.Errorf("%s shows a stranger more than how to sign in: %s", path, a.body)
+		}
+		dana.do("GET", path, nil).shows(t, 200, content)
+	}
+	for _, path := range []string{"/?by=@owner", "/machines?state=x", "/machines?after=x", "/audit?before=-1", "/orders?before=x"} {
+		dana.do("GET", path, nil).shows(t, 400, "does not contain a valid")
+	}
+	dana.do("GET", "/machines?labels=prod", nil).shows(t, 400, "env=prod")
+	dana.do("GET", "/machines/x", nil).shows(t, 404, "No machine has this ID")
+	_, err := s.store.Edit(t.Context(), id, store.Change{By: s.by["mo"], At: s.clock.Now(), Delete: true})
+	must(t, err)
+	dana.do("GET", "/machines/"+id, nil).shows(t, http.StatusGone, "deleted by person:mo")
+}
+
+func TestPagesOfListsHaveEachRowOnce(t *testing.T) {
+	s := newSite(t)
+	const n = pageRows + 5
+	for i := range n {
+		s.admit(fmt.Sprint("node-", i), fmt.Sprint("e", i))
+	}
+	s.admit("other", "")
+	b := s.browser()
+	b.signIn("dana")
+	next := regexp.MustCompile(`rel="next" href="([^"]*)"`)
+	for path, query := range map[string]string{"/machines": "?labels=role%3Dnode", "/audit": ""} {
+		first := b.do("GET", path+query, nil).body
+		second := b.do("GET", path+html.UnescapeString(next.FindStringSubmatch(first)[1]), nil).body
+		for i := range n {
+			if c := strings.Count(first+second, fmt.Sprintf(">node-%d<", i)); c != 1 {
+				t.Errorf("%s lists node-%d %d times", path, i, c)
+			}
+		}
+		if next.MatchString(second) || strings.Contains(second, ">other<") {
+			t.Errorf("the second page of %s is not the last, or has lost its filter", path)
+		}
+	}
+	b.do("GET", "/", nil).shows(t, 200, fmt.Sprint("Others ", n+1-maxGroups), fmt.Sprint("Show all ", n+1))
+}
+
+func TestApprovalChecksNameAndLabels(t *testing.T) {
+	s := newSite(t)
+	s.admit("web", "")
+	b := s.browser()
+	token, code := b.signIn("dana"), s.waiting(box)
+	approve := func(name, labels string) answer {
+		return b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}, "name": {name}, "labels": {labels}})
+	}
+	approve("a b", "").shows(t, 400, "not approved yet: name")
+	approve("192.0.2.1", "").shows(t, 400, "network address")
+	approve("web", "prod").shows(t, 400, "KEY=VALUE")
+	approve("web", "env=prod, site=a").shows(t, 200, "Another machine also has the name web")
+	b.do("GET", "/machines?labels=site%3Da", nil).shows(t, 200, "web never", "env=prod site=a")
+}
