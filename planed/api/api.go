@@ -37,7 +37,7 @@ type Config struct {
 	Version string
 	Log     hclog.Logger
 	Now     func() time.Time
-	// RequireTouch requires a touched security key for each admission and approval.
+	// RequireTouch makes people touch a security key for each admission and approval.
 	RequireTouch bool
 	// Certificates issues and reads machine certificates. MTLSURL is the URL of the
 	// listener that accepts them, or empty if there is none. CertificateLife is how
@@ -71,7 +71,7 @@ type API struct {
 	running  atomic.Int64
 	calls    sync.Pool
 	stamp    atomic.Pointer[stamp]
-	constant []byte // the part that is the same in every answer to a check
+	constant []byte // the text that all answers to checks have in common
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token
 	bodies   bodies
@@ -109,8 +109,7 @@ func New(c Config) *API {
 	return a
 }
 
-// Sweep forgets the used nonces, failed logins and accounts (see quota) that no longer matter. It
-// should be called about once a minute.
+// Sweep drops expired entries: used nonces, failed logins and quota accounts. Call it about once a minute.
 func (a *API) Sweep() {
 	a.nonces.Sweep()
 	a.failures.Sweep()
@@ -127,11 +126,11 @@ type call struct {
 	who      store.Principal
 	with     secret.Digest // digest of the session or token
 	gate     gate.Use      // the presented gate token
-	leave    func()        // releases the slots of the request (see slots); nil if it has none
-	told     bool          // the caller is a known machine, and its use of a retiring gate token or URL is counted for that machine
+	leave    func()        // releases the request's slots; nil if it holds none
+	told     bool          // any use of a retiring gate token or URL is attributed to a known machine
 	old      bool          // the request came to a retiring URL
 
-	made []byte // the answer to a check
+	made []byte // buffer for the answer to a check
 }
 
 // release returns the call to the pool, unless its buffer is unusually large.
@@ -226,8 +225,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	if err := a.identify(rt, c); err != nil {
 		return err
 	}
-	// A logout must always work. It needs no limit, because a session can log out only once.
-	// Resolving names changes nothing.
+	// A logout must always work. It needs no limit, because a session can log out only once. Name resolution is
+	// exempt too, because it changes nothing.
 	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
@@ -246,8 +245,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	return rt.handle(a, c)
 }
 
-// Admitting charges a browser session for an approval or denial. If wait is not zero, Admitting has
-// charged nothing, and the person must wait that long before trying again.
+// Admitting charges an approval or denial to the quota of a browser session. If the quota is used up, Admitting
+// charges nothing and returns how long the person must wait.
 func (a *API) Admitting(session secret.Digest, who store.Principal) (wait time.Duration) {
 	return a.quota.take(1, a.Store.CountMachines(), admissionAccounts(session, who))
 }
@@ -314,7 +313,7 @@ func decode(d *json.Decoder, v any) error {
 	return nil
 }
 
-// jsonWords shortens an error of a JSON decoder.
+// jsonWords shortens a JSON decoding error.
 func jsonWords(err error) string {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return "it ends early"

@@ -11,8 +11,8 @@ import (
 const (
 	auditPage    = 1000
 	auditPageMax = 5000
-	// auditGroup is how many entries are in memory at once for one request. An entry about
-	// labels can be 20 KB long.
+	// auditGroup is how many entries a request holds in memory at once. An entry for a label change can be 20
+	// KB long.
 	auditGroup = 50
 )
 
@@ -34,7 +34,7 @@ func (a *API) audit(c *call) error {
 			}
 		case "machine":
 			if f.Machine = v[0]; !wire.IsMachineID(f.Machine) {
-				return bad("machine must be a machine ID")
+				return bad(`"machine" must be a machine ID`)
 			}
 		default:
 			return bad("unknown filter %.64q", k)

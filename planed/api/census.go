@@ -14,14 +14,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// census collects the numbers of machines by state.
+// census is a Prometheus collector that counts machines by state.
 type census struct {
 	store  store.Lists
 	policy machine.Policy
 	now    func() time.Time
 }
 
-// maxBlockerSeries limits the series of blockerDesc, because machines choose the codes.
+// maxBlockerSeries limits the number of series in blockerDesc, because machines can report arbitrary codes.
 const maxBlockerSeries = 50
 
 var (

@@ -33,10 +33,9 @@ var (
 	errNoBundle = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "this plane has no certificate authority"}}
 )
 
-// certify is POST /v1/credential/certificate (R27). It needs no gate token. A
-// machine can therefore return even if its certificate expired and the gate token
-// was rotated while it slept. The store records the key before the plane issues the
-// certificate. If the answer is lost, the machine can therefore repeat the request.
+// certify is POST /v1/credential/certificate (R27). It needs no gate token, so a machine can reconnect even if
+// its certificate expired and the gate token was rotated while it slept. The store records the key before the
+// plane issues the certificate, so the machine can repeat the request if the answer is lost.
 func (a *API) certify(c *call) error {
 	if a.MTLSURL == "" {
 		return errNoMTLS

@@ -52,9 +52,8 @@ func verified(s *tls.ConnectionState) *x509.Certificate {
 	return s.VerifiedChains[0][0]
 }
 
-// check is POST /v1/check, which is nearly all of the traffic. It does not decode a
-// body that equals the machine's last one, and it builds the answer without an
-// encoder.
+// check is POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is unchanged
+// since the machine's last check, and builds the answer without an encoder.
 func (a *API) check(c *call) error {
 	marks := c.r.Header[wire.HeaderCheck]
 	if len(marks) != 1 {
@@ -147,8 +146,8 @@ func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
 	return b
 }
 
-// constantAnswer returns the part that is the same in all answers to checks. It
-// ends just before the value of the mark.
+// constantAnswer returns the text that all answers to checks have in common. The text ends just before the
+// value of the "mark" field.
 func constantAnswer(p machine.Policy) []byte {
 	b := []byte(`,"interval_s":`)
 	b = appendSeconds(b, p.Interval)

@@ -77,7 +77,7 @@ func (a *API) poll(c *call) error {
 	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner})
 }
 
-// errNoCode is the answer to every code that finds no machine.
+// errNoCode is the answer to any code that matches no waiting machine.
 var errNoCode = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: store.ErrNoCode.Error(),
 	Hint: "compare it with the code on the machine; a code works once and for ten minutes"}}
 

@@ -16,7 +16,7 @@ import (
 type filter struct {
 	store.Selection
 	match string
-	limit int // 0: the whole list
+	limit int // page size, or 0 for the whole list
 	after wire.MachinePlace
 }
 
@@ -63,14 +63,14 @@ func (f *filter) parsePage(limit, after string) (err error) {
 		return nil
 	}
 	if f.match != "" {
-		return errors.New("match does not work with limit or after")
+		return errors.New(`"match" does not work with "limit" or "after"`)
 	}
 	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPage {
 		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPage)
 	}
 	var ok bool
 	if f.after, ok = wire.ParseMachinePlace(after); !ok && after != "" {
-		return errors.New("after must be the field next of the previous page")
+		return errors.New(`"after" must be the value of "next" from the previous page`)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (a *API) pass(c *call) bool {
 	switch {
 	case ok && !c.gate.Retiring:
 	case c.r.Context().Value(proof{}) != nil:
-		c.gate.Retiring = false // the plane tests itself, so do not count this use
+		c.gate.Retiring = false // a self-test is not a real use
 	case !ok:
 		a.metrics.gateRefused.Inc()
 		a.Gate.Refused.Add(a.Now(), a.Policy.Silence())
@@ -33,9 +33,8 @@ func (a *API) pass(c *call) bool {
 	return ok
 }
 
-// retiring counts a use of the retiring gate token in the metrics. If the caller is
-// not a known machine, it also counts the use in the store. For a known machine,
-// the handler has already counted the use in the store.
+// retiring records a use of the retiring gate token in the metrics. It also records the use in the store,
+// unless the handler has already attributed it to a known machine.
 func (a *API) retiring(rt *Route, c *call) {
 	if c.told {
 		a.metrics.retiringMachine.Inc()
@@ -45,14 +44,14 @@ func (a *API) retiring(rt *Route, c *call) {
 	a.Store.CallerUsed(wire.MaterialGate, rt.Path, a.Now())
 }
 
-// usedBy counts a use of the retiring gate token for a machine. Every handler that
-// requires a gate token calls usedBy after it has judged the machine's credential.
-// The handler of checks does not, because the store counts the uses in checks.
+// usedBy attributes a use of the retiring gate token to a machine. Handlers that require a gate token call it
+// after they verify the machine's credential. The check handler is the exception, because Store.Check records
+// the use itself.
 func (a *API) usedBy(c *call, id string, s identity.Standing) {
 	if !c.gate.Retiring && !c.old || s == identity.Unknown || s == identity.Revoked {
 		return
 	}
-	c.told = true // nothing else to do for a retiring URL: its use is counted when the machine reports its URL in a check
+	c.told = true // use of a retiring URL is recorded later, when a check reports that URL
 	if c.gate.Retiring {
 		a.Store.MachineUsed(wire.MaterialGate, id, a.Now())
 	}
@@ -82,10 +81,9 @@ func (a *API) gateRefused() *wire.GateRefused {
 	return &wire.GateRefused{Requests: n, Since: wire.Time{Time: since}}
 }
 
-// material is GET /v1/material/{kind}/{version}. It needs a working credential, but
-// no gate token, so that a machine can return if the gate token was rotated while
-// it slept. If the requested version is no longer available, the answer contains
-// the current version number.
+// material is GET /v1/material/{kind}/{version}. It needs a working credential, but no gate token, so that a
+// machine can reconnect if the gate token was rotated while it slept. If the requested version is no longer
+// available, the answer contains the current version number.
 func (a *API) material(c *call) error {
 	id, presented := a.caller(c.r)
 	s, err := a.Store.Material(c.ctx(), id, presented, a.Now(), a.Policy.MinGap())
@@ -145,7 +143,7 @@ func Present(ctx context.Context, handler http.Handler, value, host string) (ref
 	return false, &refusal{w.status, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane answered its own test request with status " + strconv.Itoa(w.status)}}
 }
 
-// seen records the status of an answer.
+// seen is an http.ResponseWriter that records the status and discards the body.
 type seen struct {
 	header http.Header
 	status int

@@ -30,12 +30,12 @@ func (a *API) machines(c *call) error {
 	return a.listByID(c, f.Selection, head)
 }
 
-// pageBytes is the size at which a page ends early. A client holds a page in memory.
+// pageBytes is the size at which a page is cut short, because a client holds the whole page in memory.
 const pageBytes = 4 << 20
 
 var errPageFull = errors.New("the page is full")
 
-// page sends one page of the list that is sorted by name.
+// page sends one page of machines, sorted by name.
 func (a *API) page(c *call, f filter, head wire.Machines) error {
 	places, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
 	if err != nil {
@@ -69,8 +69,8 @@ const maxSorted = 10_000
 
 func byID(p, q wire.MachinePlace) int { return strings.Compare(p.ID, q.ID) }
 
-// listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort,
-// it reads all rows, which the store has in this order.
+// listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort, it scans
+// all rows instead, since the store keeps them in ID order.
 func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 	places, err := a.Store.FindMachines(c.ctx(), sel, wire.MachinePlace{}, maxSorted)
 	if err != nil {
@@ -79,7 +79,7 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 	return a.stream(c, head, func(add func(any) error) error {
 		send := func(r *machine.Row) error {
 			current, epoch := sel, a.Store.Epoch()
-			if current.Now = a.Now(); !current.Selects(r, epoch) { // a long list takes minutes
+			if current.Now = a.Now(); !current.Selects(r, epoch) { // a long list can take minutes
 				return nil
 			}
 			return add(r.View(a.Policy, epoch, current.Now))

@@ -30,7 +30,7 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 	}
 	request, err := time.Parse(time.RFC3339, q.Get("request"))
 	if err != nil {
-		return wire.LogReceipt{}, bad("request must be a time such as 2026-01-02T03:04:05Z")
+		return wire.LogReceipt{}, bad(`"request" must be a time such as 2026-01-02T03:04:05Z`)
 	}
 	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, Request: request,
 		Content: func() ([]byte, bool, error) {

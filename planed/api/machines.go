@@ -127,7 +127,7 @@ func checkLabels(set map[string]string, remove []string) error {
 	return nil
 }
 
-// edit applies a change to the machine in the path.
+// edit applies a change to the machine named in the request path.
 func (a *API) edit(c *call, ch store.Change) (*machine.Row, error) {
 	id, err := c.id()
 	if err != nil {
@@ -184,7 +184,7 @@ func (a *API) label(c *call, req wire.LabelRequest) error {
 // maxAge limits older_than_s.
 const maxAge = 100 * 365 * 24 * time.Hour
 
-// requestScopes has the scope that a token needs for each kind of request.
+// requestScopes maps each kind of request to the scope that a token needs for it.
 var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
 
 // ask is POST /v1/machines/{id}/requests.
@@ -200,7 +200,7 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 		return bad("lines must be from 0 to %d", wire.MaxLogLines)
 	}
 	if req.Lines > 0 && req.Kind != wire.RequestLogs {
-		return bad("lines needs kind logs")
+		return bad(`"lines" needs kind logs`)
 	}
 	older := req.OlderThanS
 	if !(older >= 0 && older <= maxAge.Seconds()) {

@@ -35,15 +35,14 @@ type metrics struct {
 	// Uses of the retiring gate token.
 	retiringMachine, retiringUnknown prometheus.Counter
 
-	rotations    *steps // nil: no material can rotate
+	rotations    *steps // nil until an engine is added
 	certificates struct{ issued, refused prometheus.Counter }
 	orders       orderCounters
 	uploads      struct{ stored, ignored, refused prometheus.Counter }
 }
 
-// codes are all error codes. The counter of each code is created at the start with
-// the value 0, because Prometheus does not count the first value of a new series as
-// an increase.
+// codes lists all error codes. Their counters are initialized to 0 at startup, because Prometheus does not
+// count the first value of a new series as an increase.
 var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, wire.CodeBusy, wire.CodeBadRequest, wire.CodeTooLarge,
 	wire.CodeNotFound, wire.CodeForbidden, wire.CodeConflict, wire.CodeDeleted, wire.CodeInternal, wire.CodeTouchRequired, wire.CodeSignatureRequired,
 	wire.CodeTooManyOrders}
@@ -99,7 +98,7 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 	return m
 }
 
-// stats collects the counts of the store. It reads them all at once, so that they are consistent.
+// stats collects the store's statistics. It reads them all at once, so that they are consistent.
 type stats struct {
 	store store.Store
 	now   func() time.Time
@@ -159,7 +158,7 @@ type orderCounters struct {
 
 func (c orderCounters) reported(state string) { c.vec.WithLabelValues(state).Inc() }
 
-// openOrders collects the numbers of unfinished orders.
+// openOrders collects metrics on unfinished orders.
 type openOrders struct{ store store.Store }
 
 var (
@@ -177,8 +176,8 @@ func (c *openOrders) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(orderBytesDesc, prometheus.GaugeValue, float64(n.Bytes))
 }
 
-// pending collects the numbers of pending credential rotations. It reads all states
-// at once, so that the numbers are consistent.
+// pending collects metrics on pending credential rotations. It reads all states at once, so that the numbers
+// are consistent.
 type pending struct {
 	store  store.Store
 	policy machine.Policy
@@ -267,9 +266,8 @@ func (c *steps) collect(ch chan<- prometheus.Metric, e *rotation.Engine) {
 	gauge(versionDesc, float64(s.Target()))
 }
 
-// expiries collects how long machine certificates are still valid. If all machines
-// renew their certificates in time, no certificate has much less than half of its
-// lifetime left.
+// expiries collects the remaining lifetimes of machine certificates. If all machines renew their certificates
+// in time, no certificate has much less than half of its lifetime left.
 type expiries struct {
 	store store.Store
 	now   func() time.Time
@@ -310,8 +308,8 @@ func (c routeCounters) refused(status int) prometheus.Counter {
 	return c.vec.WithLabelValues(c.route, strconv.Itoa(status))
 }
 
-// skewed records how much the clock of a machine differs from the clock of the
-// plane. A check without a clock is not counted.
+// skewed records the difference between a machine's clock and the plane's. It ignores checks that report no
+// time.
 func (m *metrics) skewed(machine, now time.Time) {
 	if machine.IsZero() {
 		return

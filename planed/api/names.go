@@ -13,9 +13,9 @@ import (
 // maxCandidates is the maximum number of machines in the answer to an ambiguous name or prefix.
 const maxCandidates = 100
 
-// match adds the machines that match a MACHINE argument of fleet to doc. If the argument is a
-// complete ID, only that machine matches. Otherwise, all machines with exactly this name match. If
-// there are none, all machines match whose name or ID starts with the argument.
+// match resolves a MACHINE argument from the fleet CLI and adds the matching machines to doc. A complete ID
+// matches only that machine. Any other argument is tried first as an exact name, and then as the prefix of a
+// name or ID.
 func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 	if wire.IsMachineID(f.match) {
 		r, err := a.Store.Machine(c.ctx(), f.match)
@@ -34,7 +34,7 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		return err
 	case len(places) == 0:
 		doc.Similar = wire.SimilarNames(f.match, func(name string) bool {
-			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // after an error, only the hint is missing
+			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // an error only costs the hint
 			return len(found) > 0
 		})
 	case len(places) == maxCandidates:
@@ -51,8 +51,8 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 	})
 }
 
-// named finds the machines with exactly this name. If there are none and orPrefix is true, it takes
-// the word as a prefix. It adds the condition that it used to sel.
+// named finds the machines whose name is word. If there are none and orPrefix is true, it treats word as a
+// prefix. On return, sel includes the condition that was used.
 func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) ([]wire.MachinePlace, error) {
 	sel.Name = word
 	places, err := a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
@@ -66,10 +66,11 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 // resolveBody is enough for wire.MaxResolve names of the maximum length.
 const resolveBody = 700 << 10
 
-// resolve is POST /v1/resolve. It skips prefixes of IDs, because each costs a search of the whole index.
+// resolve is POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the whole
+// index.
 func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	if len(req.Words) > wire.MaxResolve {
-		return bad("words must have at most %d elements", wire.MaxResolve)
+		return bad(`"words" must have at most %d elements`, wire.MaxResolve)
 	}
 	for _, word := range req.Words {
 		if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
@@ -97,7 +98,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 // names is GET /v1/names.
 func (a *API) names(c *call) error {
 	return c.answerWords(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
-		// "-" is lower than every name, and machines without a name come before it.
+		// Start at "-" to skip unnamed machines: it sorts after the empty name and before all others.
 		places, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachinePlace{Name: "-"}, limit)
 		for _, p := range places {
 			names = append(names, p.Name)
@@ -109,7 +110,7 @@ func (a *API) names(c *call) error {
 // labels is GET /v1/labels.
 func (a *API) labels(c *call) error { return c.answerWords(a.Store.Labels) }
 
-// answerWords sends the sorted words that start with the query parameter prefix.
+// answerWords sends the words that start with the "prefix" query parameter, in sorted order.
 func (c *call) answerWords(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
 	var prefix string
 	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {

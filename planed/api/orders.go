@@ -31,14 +31,14 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	case !wire.IsOrderID(s.ID):
 		return bad("%.64q is not the ID of an order", s.ID)
 	case !isDigest(s.Content), s.Replaces != "" && !isDigest(s.Replaces), s.Lane != "" && !isDigest(s.Lane):
-		return bad("content, replaces and lane must have 64 hexadecimal digits")
+		return bad(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
-		return bad("sealed must be encrypted with age")
+		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
 	case !now.Before(s.ExpiresAt.Time):
 		return bad("the order has expired: it is valid until %s, and the plane's clock says %s", s.ExpiresAt, wire.Time{Time: now})
-	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // an hour more, because the submitter's clock can be fast
+	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // allow an extra hour in case the submitter's clock is fast
 		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLife/(24*time.Hour)))
 	}
 	return nil
@@ -67,8 +67,8 @@ func (a *API) showOrder(c *call, o *order.Order) error {
 	return c.answerOr(v, err)
 }
 
-// orderViewer returns a function that converts orders for the API. For many orders of one machine,
-// this function reads the machine from the store only once.
+// orderViewer returns a function that converts orders to their wire form. The function caches machines, so it
+// reads each one from the store only once.
 func (a *API) orderViewer(c *call) func(*order.Order) (wire.OrderRecord, error) {
 	type known struct {
 		m    *wire.Machine // nil: the machine was deleted
@@ -129,12 +129,12 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	}
 	if since != "" {
 		if f.Since, err = time.Parse(time.RFC3339, since); err != nil {
-			return f, fmt.Errorf("since must be a time such as 2026-01-02T03:04:05Z")
+			return f, fmt.Errorf(`"since" must be a time such as 2026-01-02T03:04:05Z`)
 		}
 	}
 	if after != "" {
 		if f.Before, err = strconv.ParseUint(after, 10, 64); err != nil || f.Before == 0 {
-			return f, errors.New("the parameter \"after\" must be the value of \"next\" in another answer")
+			return f, errors.New(`the parameter "after" must be the value of "next" from the previous page`)
 		}
 	}
 	return f, nil
@@ -248,7 +248,7 @@ func (a *API) claimOrder(c *call) error {
 		return err
 	}
 	if len(req.Have) > maxHave || len(req.Busy) > maxHave {
-		return bad("have and busy can have at most %d elements", maxHave)
+		return bad(`"have" and "busy" can have at most %d elements`, maxHave)
 	}
 	from := a.machineRequest(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))

@@ -47,7 +47,7 @@ func (a *API) persons(c *call) error {
 	return c.answer(out)
 }
 
-// personName returns the name of the person in the path of the request.
+// personName returns the person's name from the request path.
 func (c *call) personName() (string, error) {
 	name := c.r.PathValue("name")
 	if err := wire.CheckName(name); err != nil {
@@ -98,13 +98,13 @@ func (a *API) unlockPerson(c *call) error {
 // older planes ignore the body of an unlock and would keep all keys.
 func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if req.Since.IsZero() {
-		return bad("since is missing")
+		return bad(`"since" is missing`)
 	}
 	if req.Since.After(a.Now().Add(time.Minute)) {
 		return bad(`the time in "since" is in the future`)
 	}
 	if len(req.Keep) > store.MaxKeys {
-		return bad("keep must contain at most %d fingerprints", store.MaxKeys)
+		return bad(`"keep" must contain at most %d fingerprints`, store.MaxKeys)
 	}
 	return a.changePerson(c, store.PersonChange{Unlock: true, Since: req.Since.Time, Keep: req.Keep}, wire.PersonUnlocked)
 }
@@ -160,8 +160,8 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 // maxSignerOn is the maximum length of PersonChanged.SignerOn.
 const maxSignerOn = 1000
 
-// leftWith adds to out what a change to a person does not end: how many machines a locked or removed
-// person still owns, and which machines still accept orders that are signed with one of these keys.
+// leftWith reports in out what remains after a change to a person: how many machines a locked or removed person
+// still owns, and which machines still accept orders signed with one of the given keys.
 func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {

@@ -11,19 +11,19 @@ import (
 // quota limits how many changes people can make. Most changes add an entry to the audit log.
 // Without a limit, somebody with a stolen session could fill the disk.
 //
-// Each change uses up the credit of three accounts: the session or token, the key that opened the
-// session (or all tokens of the person together), and the person. A login uses up the credit of
-// the key and the person. If one account has no credit left, the change is refused.
+// Each change is charged to three accounts: the session or token, the key that opened the session (or all
+// tokens of the person together), and the person. A login is charged to the key and the person. If any of these
+// accounts has no credit left, the change is refused.
 //
 //   - The account of the person is the overall limit: new sessions, keys and tokens bring no new
 //     credit.
-//   - The other accounts are smaller. One stolen session, key or token therefore cannot use up the
-//     credit of the person, who needs it to lock the thief out. A thief with a key that vouches
-//     (package vouch) can do more: add keys until the credit of the person is used up, or remove
-//     the other keys of the person. Another person who is an owner must then lock this person.
+//   - The other accounts are smaller, so one stolen session, key or token cannot use up the credit that the
+//     person needs to lock the thief out. A thief whose key vouches (see package vouch) can do more harm: add
+//     keys until the person's credit runs out, or remove the person's other keys. Another owner must then lock
+//     the person.
 //
-// Every account gets back one credit per second. The full credit grows with the number of machines,
-// because commands such as fleet label can change all machines at once.
+// Every account regains one credit per second. The full credit grows with the number of machines, because
+// commands such as fleet label can change all machines at once.
 //
 // A new machine therefore brings more credit than its admission costs, so these accounts do not
 // limit how many machines somebody can admit. For this reason, each admission is also charged to a
@@ -32,8 +32,8 @@ type quota struct {
 	now  func() time.Time
 	mu   sync.Mutex
 	full map[string]time.Time // account → when it has its full credit again
-	// machines is the highest number of machines since the last time that all accounts had their
-	// full credit. Somebody who deletes many machines at once therefore loses no credit.
+	// machines is the peak number of machines since all accounts were last full. Using the peak keeps the
+	// credit from shrinking during a bulk deletion.
 	machines int
 }
 
@@ -45,12 +45,11 @@ const (
 // account is one of the accounts that pay for a change.
 type account struct {
 	name  string
-	times int  // its full credit, as a multiple of the full credit of a session
+	times int  // the account holds this many times the credit of a session
 	fixed bool // the credit does not depend on the number of machines
 }
 
-// accounts returns the accounts that pay for a change with a session or token. The account with the
-// smallest full credit is the first one.
+// accounts returns the accounts that pay for a change made with a session or token, smallest account first.
 func accounts(with secret.Digest, p store.Principal) []account {
 	all := loginAccounts(p.Key, p.Person)
 	if p.Key == "" {
@@ -73,8 +72,8 @@ func loginAccounts(key, person string) []account {
 	return []account{{name: "key " + key, times: 10}, {name: "person " + person, times: 20}}
 }
 
-// price returns how many changes a request counts as. The audit log contains the labels and names in
-// the body, so a long body counts more.
+// price returns the cost of a request, in changes. A long body costs more, because the labels and names in it
+// end up in the audit log.
 func price(body []byte) int { return 1 + len(body)>>10 }
 
 // take charges each of the accounts for a number of changes. If one of them has too little credit

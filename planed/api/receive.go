@@ -23,23 +23,21 @@ import (
 //     first.
 //   - The buffer of a body grows with the bytes that arrived, not with the length
 //     that was announced.
-//   - All bodies that have not arrived completely share one budget (see bodies).
+//   - All incomplete bodies share one budget (see the bodies type).
 
-// largeBody is the length of a body above which the plane checks the credential of
-// a machine before it reads the body. The body of a check is usually much shorter,
-// and reading it costs less than this additional check.
+// largeBody is the body size above which the plane verifies a machine's credential before reading the body. A
+// check's body is usually much smaller, and reading it is cheaper than the extra lookup.
 const largeBody = 4 << 10
 
-// receive authenticates the caller by the headers, as far as this is possible, and
-// reads the body.
+// receive authenticates the caller as far as the headers allow, and then reads the body.
 func (a *API) receive(rt *Route, c *call) error {
 	c.complete = c.r.ContentLength == 0
 	if !rt.Who.own() {
 		if err := a.identify(rt, c); err != nil {
 			return err
 		}
-		// Wait before reading the body, so that the bodies of waiting requests need no memory. A
-		// logout does not wait, because a thief is possibly using all slots of the session.
+		// Wait before reading the body, so that the bodies of waiting requests need no memory. A logout does
+		// not wait, because a thief may be holding all of the session's slots.
 		if rt.Path != wire.PathLogout {
 			var err error
 			if c.leave, err = a.slots.enter(c.ctx(), a.shares(c.with, c.who)); err != nil {
@@ -121,8 +119,8 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 	}
 }
 
-// whole returns a handler that calls page when the complete body has arrived. Slow
-// senders therefore do not use up the limit on running requests of the web pages.
+// whole returns a handler that calls page only after the whole body has arrived, so that slow senders cannot
+// exhaust the concurrency limit of the web pages.
 func (a *API) whole(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
@@ -142,13 +140,12 @@ func (a *API) whole(page http.Handler) http.Handler {
 	})
 }
 
-// abandonFor is the maximum time for which net/http reads and discards the rest of a body after the
-// answer. If the connection were closed while the client still sends, the client could lose the
-// answer.
+// abandonFor is the maximum time for which net/http reads and discards the rest of a body after the answer. If
+// the connection were closed while the client is still sending, the client could lose the answer.
 const abandonFor = 5 * time.Second
 
-// abandonBody is called before the answer to a request whose body is not read to its
-// end. Without it, net/http would first wait for the rest of the body.
+// abandonBody must be called before answering a request whose body has not been fully read. Otherwise, net/http
+// would wait for the rest of the body before it sends the answer.
 func abandonBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 {
 		return
@@ -160,18 +157,16 @@ func abandonBody(w http.ResponseWriter, r *http.Request) {
 const (
 	// unreadMost is the budget for the buffers of all incomplete bodies together, in bytes.
 	unreadMost = 16 << 20
-	// pace is the speed in bytes per second above which the lag of a body does not grow.
+	// pace is the rate, in bytes per second, at which a body must arrive to avoid building up lag.
 	pace = 1 << 10
 )
 
-// bodies are the request bodies that have not arrived completely. If their buffers
-// together have more bytes than the budget allows, the plane gives up the slowest
-// bodies and closes their connections.
+// bodies tracks the request bodies that are still arriving. If their buffers together exceed the budget, the
+// plane abandons the slowest bodies and closes their connections.
 //
-// The lag of a body measures how slow it is. It grows with the time, and every byte that arrives
-// reduces it by 1/pace seconds, but not below zero. The lag therefore stays small on every link
-// that is faster than pace. It grows if somebody sends all but the last byte at once and then
-// waits.
+// Slowness is measured as lag. A body's lag grows as time passes, and every byte that arrives reduces it by
+// 1/pace seconds, but not below zero. The lag therefore stays small on every link that is faster than pace. It
+// grows if somebody sends all but the last byte at once and then waits.
 type bodies struct {
 	most int
 	now  func() time.Time
@@ -184,7 +179,7 @@ type bodies struct {
 type incoming struct {
 	w       http.ResponseWriter
 	size    int           // size of its buffer in bytes
-	lag     time.Duration // how slow the body was at the last update (see bodies)
+	lag     time.Duration // as of the last update (see the bodies type)
 	at      time.Time
 	givenUp bool
 }
@@ -202,7 +197,7 @@ func (b *bodies) enter(w http.ResponseWriter) *incoming {
 	return in
 }
 
-// grew records that n more bytes arrived, and the new size of the buffer.
+// grew records that n more bytes arrived and that the buffer has grown to size bytes.
 func (b *bodies) grew(in *incoming, n, size int) {
 	now := b.now()
 	b.mu.Lock()
@@ -219,9 +214,8 @@ func (b *bodies) grew(in *incoming, n, size int) {
 	}
 }
 
-// relieve gives up the slowest bodies. Finding them is slow, because relieve must look at all
-// bodies. It therefore frees a sixteenth of the budget each time, so that it rarely runs. The
-// caller holds b.mu.
+// relieve abandons the slowest bodies. Sorting all bodies is expensive, so it frees a sixteenth of the budget
+// at once and rarely has to run. The caller holds b.mu.
 func (b *bodies) relieve(now time.Time) {
 	all := make([]*incoming, 0, len(b.open))
 	for in := range b.open {
@@ -244,7 +238,7 @@ func (b *bodies) remove(in *incoming) {
 	delete(b.open, in)
 }
 
-// leave ends the registration of a body. It reports whether the body was given up.
+// leave stops tracking a body and reports whether it was abandoned.
 func (b *bodies) leave(in *incoming) (givenUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,7 +22,7 @@ const (
 	drillMost = 24 * time.Hour
 )
 
-// Rotate adds an engine that the API controls. It must be called before Handler.
+// Rotate registers a rotation engine with the API. It must be called before Handler.
 func (a *API) Rotate(e *rotation.Engine) {
 	a.engines[e.Kind] = e
 	a.metrics.rotates(e, a.Now)
@@ -86,7 +86,7 @@ func (a *API) steer(c *call) error {
 
 type change = func(*rotation.State) ([]audit.Event, error)
 
-// wish turns a request into a change of the rotation's state.
+// wish turns a request into a function that updates the rotation state.
 func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, error) {
 	by, now := c.by().Actor, a.Now()
 	signing, err := a.signing(c, kind, req)
@@ -122,7 +122,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		}, nil
 	case wire.RotationLeave:
 		if len(req.Leave) == 0 {
-			return nil, bad("leave must contain at least one machine ID or path")
+			return nil, bad(`"leave" must contain at least one machine ID or path`)
 		}
 		return func(s *rotation.State) ([]audit.Event, error) { return s.Leave(by, req.Leave, now) }, nil
 	case wire.RotationAbort:
@@ -137,9 +137,8 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 	return nil, bad("unknown action %.32q", req.Action)
 }
 
-// leaves checks a machine ID or path that a person wants to exclude with --leave.
-// It returns an error if the machine does not exist or the path requires no gate
-// token, because no rotation waits for these.
+// leaves validates an argument of --leave. The argument must be something that a rotation can wait for: an
+// existing machine, or a path that requires a gate token.
 func (a *API) leaves(ctx context.Context, who string) error {
 	if strings.HasPrefix(who, "/") {
 		if slices.Contains(a.gated, who) {
@@ -229,8 +228,8 @@ func waitsFor(r *rotation.Run, f rotation.Facts, quiet time.Duration) string {
 	return "every running plane to refuse and erase the old version"
 }
 
-// stragglers lists the machines that prevent narrowing, and those that would
-// prevent it if they were not excluded with --leave.
+// stragglers lists the machines that hold up the "narrow" step. It also lists those that would, had they not
+// been excluded with --leave.
 func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {

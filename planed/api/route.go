@@ -11,11 +11,11 @@ type Who int
 
 const (
 	Public    Who = iota // anybody; the answer reveals nothing about the fleet
-	Machine              // a machine with a gate token; the store judges its credential in the transaction that makes the change
+	Machine              // a machine with a gate token; the store verifies the credential as it makes the change
 	Enrolling            // a machine with a gate token, but without a credential
-	Sleeper              // a machine; no gate token is required, so that a machine with a retired gate token can return
+	Sleeper              // a machine, with or without a gate token, so that it can reconnect after missing a rotation
 	Person               // a login session
-	Owner                // a login session with the role owner
+	Owner                // an owner's login session
 	Scoped               // a login session, or a token with one of the scopes of the route
 	AnyOne               // a login session or any token
 )
@@ -26,13 +26,13 @@ func (w Who) gated() bool { return w == Machine || w == Enrolling }
 // own reports whether the handler authenticates the caller itself.
 func (w Who) own() bool { return w == Public || w == Sleeper || w.gated() }
 
-// Route is one row of the table.
+// Route is one entry in Routes.
 type Route struct {
 	Method  string
 	Path    string // a pattern of http.ServeMux
 	Who     Who
 	Scopes  []string // if Who is Scoped, a token needs one of these scopes
-	MaxBody int64    // 0: no body is allowed
+	MaxBody int64    // in bytes; 0 forbids a body
 	handle  func(*API, *call) error
 }
 
@@ -151,11 +151,10 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		writeError(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no such path"})
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// If a request has both Transfer-Encoding and Content-Length, net/http uses the first and
-		// hides the second. If a proxy in front of the plane used the length instead, the next
-		// bytes on this connection can belong to the request of another client (RFC 9112, 6.1).
-		// Therefore, close the connection after every chunked request. The programs of fleet never
-		// send chunked requests.
+		// If a request has both Transfer-Encoding and Content-Length, net/http uses the first and hides the
+		// second. If a proxy in front of the plane used the length instead, the next bytes on this connection
+		// can belong to the request of another client (RFC 9112, 6.1). Therefore, close the connection after
+		// every chunked request. Fleet's own programs never send chunked requests.
 		if len(r.TransferEncoding) > 0 {
 			w.Header()["Connection"] = closeHeader
 		}

@@ -25,7 +25,7 @@ func (a *API) url() string {
 	return a.Place.Current()
 }
 
-// ownURLs returns the current, former and coming URLs of the plane.
+// ownURLs returns the current, former and upcoming URLs of the plane.
 func (a *API) ownURLs() []string {
 	if a.Place == nil {
 		return []string{a.URL}
@@ -33,8 +33,8 @@ func (a *API) ownURLs() []string {
 	return a.Place.Own()
 }
 
-// isOwnURL reports whether a URL belongs to this plane. Machines that use mutual TLS can combine
-// each host of the plane with the port of MTLSURL.
+// isOwnURL reports whether a URL belongs to this plane. Machines that use mutual TLS may use any of the plane's
+// host names with the port of MTLSURL.
 func (a *API) isOwnURL(at string) bool {
 	own := a.ownURLs()
 	if at == a.url() || slices.Contains(own, at) {
@@ -143,8 +143,9 @@ func conflict(format string, args ...any) error {
 	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: fmt.Sprintf(format, args...)}}
 }
 
-// reported returns the highest version of signed material that a machine has reported. A machine that
-// was taken over can report any version, so the result is limited to versions that a person signs.
+// reported returns the highest version of signed material that a machine has reported. A compromised machine
+// can report any version, so the result is capped below wire.HighestVersion, which leaves room to sign the next
+// version.
 func (a *API) reported(kind string) (high int64) {
 	most := wire.HighestVersion(a.Now()) - 1
 	a.Store.Tally(kind, func(version int64) bool {
@@ -175,8 +176,8 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State) {
 	}
 }
 
-// inUse returns the value in the data directory of the plane. It changes at the end
-// of a rotation.
+// inUse returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
+// ends.
 func (a *API) inUse(kind string) string {
 	if kind == wire.MaterialURL {
 		return a.Place.Own()[0]

@@ -9,10 +9,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// slots limit how many requests of one session, token, key or person run at once. A request runs
-// until the caller has read the answer, and a list can be long. Without this limit, somebody with
-// one token could read so many lists slowly that MaxConcurrent requests run. The plane would then
-// refuse the checks of all machines.
+// slots limits the concurrent requests per session, token, key and person. A request runs until the caller has
+// read the answer, and lists can be long. Without this limit, somebody with a single token could reach
+// MaxConcurrent by reading many lists slowly. The plane would then refuse every machine's checks.
 //
 // Further requests wait. While they wait, they do not count towards MaxConcurrent.
 type slots struct {
@@ -89,7 +88,7 @@ func (s *slots) leave(shares []share) {
 	}
 }
 
-// quit removes a request from the queue of an account. ran means that the request had a slot. If no
+// quit removes a request from the queue of an account. If ran is true, it releases the request's slot. If no
 // request is left, quit also deletes the queue.
 func (s *slots) quit(sh share, ran bool) {
 	s.mu.Lock()

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// stamp has the texts for one second. Formatting them for each check would cost 3 % of its processor
-// time.
+// stamp caches the formatted timestamps for the current second. Formatting them every time would add 3% to the
+// CPU cost of a check.
 type stamp struct {
 	unix   int64
-	date   []string // the value of the header Date
+	date   []string // value of the Date header
 	second string   // RFC 3339, up to and including the decimal point
 }
 
@@ -22,7 +22,7 @@ func (a *API) stampOf(now time.Time) *stamp {
 	return s
 }
 
-// appendTime appends a time of this second, with milliseconds.
+// appendTime appends now with millisecond precision. The time must fall within the stamp's second.
 func (s *stamp) appendTime(b []byte, now time.Time) []byte {
 	ms := now.Nanosecond() / 1e6
 	return append(append(b, s.second...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')

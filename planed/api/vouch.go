@@ -10,9 +10,8 @@ import (
 	"fleet.example/fleet/planed/vouch"
 )
 
-// vouched returns the caller for a change of rights, with the signature in the request
-// header. Without a header, the store decides whether the login was recent enough. See
-// package vouch.
+// vouched identifies the caller of a request that changes rights, and verifies the signature header. If that
+// header is missing, the store decides whether the login is recent enough. See package vouch.
 func (a *API) vouched(c *call) (machine.By, error) {
 	by := c.by()
 	by.Proof.NeedsTouch = a.RequireTouch
@@ -40,8 +39,7 @@ func (a *API) vouched(c *call) (machine.By, error) {
 	return by, nil
 }
 
-// useless reports whether err is a reason why the plane refuses this signature, but could accept
-// another one.
+// useless reports whether err rejects only this signature, so that signing again might succeed.
 func useless(err error) bool {
 	return errors.Is(err, login.ErrNonce) || errors.Is(err, login.ErrKey) || errors.Is(err, login.ErrSignature) ||
 		errors.Is(err, login.ErrNoTouch) || errors.Is(err, errOthersKey)
@@ -49,8 +47,8 @@ func useless(err error) bool {
 
 var errOthersKey = errors.New("the key belongs to another person")
 
-// owned returns an error unless a key of the caller made the signature, and that key already
-// vouches for changes (package vouch). It also records that the nonce was used.
+// owned checks that the signing key belongs to the caller and is old enough to vouch for changes (see package
+// vouch). It also marks the nonce as used.
 func (a *API) owned(c *call, s login.Signed) error {
 	owner, key, err := a.Store.KeyOwner(c.ctx(), s.Fingerprint)
 	switch {
@@ -64,9 +62,8 @@ func (a *API) owned(c *call, s login.Signed) error {
 	return a.nonces.Use(s)
 }
 
-// touched returns the caller for an admission or approval. If RequireTouch is set,
-// the person must also touch a security key. Somebody who stole only a login
-// session can therefore not admit a machine.
+// touched returns the caller for an admission or approval. If RequireTouch is set, the person must also touch a
+// security key, so a stolen login session is not enough to admit a machine.
 func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error) {
 	by := c.by()
 	if !a.RequireTouch {
@@ -90,8 +87,8 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 	return by, nil
 }
 
-// unvouched explains an error of package vouch. Released versions of fleet cannot sign
-// changes, so the hint is for them.
+// unvouched turns an error from package vouch into a response. The hint suggests a new login, because released
+// versions of fleet cannot sign changes.
 func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
 	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + a.url()}
 	young := (*vouch.YoungError)(nil)

@@ -21,9 +21,8 @@ type Wish struct {
 	CredentialKind identity.Kind
 }
 
-// Ask stores a request for the machine (R16). If a request of the same kind is
-// still open, the new request joins it. If the answer to the open request would not
-// satisfy the new one, the new request replaces it.
+// Ask stores a request for the machine (R16). An open request of the same kind is kept if its answer will
+// satisfy the new request too, and is replaced otherwise.
 func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
 		return nil, err
@@ -44,8 +43,8 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 		return nil, nil
 	}
 	if w.Kind == wire.RequestRotate && w.OlderThan > 0 {
-		// If IssuedAt is in the future, the clock was changed. The age of the
-		// credential is then unknown, and it counts as old.
+		// If IssuedAt is in the future, the clock was changed. The age of the credential is then unknown, so
+		// treat it as old.
 		if age := now.Sub(r.IssuedAt); age >= 0 && age < w.OlderThan {
 			return nil, nil
 		}
@@ -53,9 +52,8 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	// The machine sends this time back to identify the request, so it is truncated
 	// to the precision of times in JSON.
 	v := now.UTC().Truncate(time.Millisecond)
-	// A new request to rotate needs a later time than every request that was
-	// answered before, even if the clock was set back. The machine answers a
-	// request by using a new generation, so every answered request is older than
+	// A new rotation request must be dated later than all answered requests, even if the clock was set back.
+	// The machine answers a request by using a new generation, so every answered request is older than
 	// IssuedAt.
 	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == wire.RequestRotate && v.Before(earliest) {
 		v = earliest
@@ -76,8 +74,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	return r.events(now, by.Actor, "machine.request", detail), nil
 }
 
-// elsewhere reports whether kind differs from the one that the machine uses or is
-// moving to.
+// elsewhere reports whether kind differs from the credential kind that the machine uses or is switching to.
 func (r *Row) elsewhere(kind identity.Kind) bool {
 	k := &r.Credential.Keys
 	to := k.Toward
@@ -90,8 +87,8 @@ func (r *Row) elsewhere(kind identity.Kind) bool {
 	return kind != identity.NoKind && kind != to
 }
 
-// AnswerLogs clears the request for the log if it has exactly this time (R16), and reports whether
-// it did.
+// AnswerLogs clears the open log request if its timestamp equals the given one (R16). It reports whether the
+// request was cleared.
 func (r *Row) AnswerLogs(request time.Time) bool {
 	if r.Asked.Logs.IsZero() || !r.Asked.Logs.Equal(request) {
 		return false

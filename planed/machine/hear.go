@@ -30,20 +30,19 @@ type Check struct {
 	Digest    [16]byte // digest of the exact bytes of the body
 	Given     [16]byte // the new mark, which the answer contains
 	At        time.Time
-	// Two is true if two machines present this identity (see Lines). Late is true if a newer
-	// check of the same run was accepted before (see Sequence). The store sets both fields. It
-	// keeps Lines and Sequence in memory.
+	// Two is true if two machines present this identity (see Lines). Late is true if a newer check of the same
+	// run was accepted before (see Sequence). The store sets both fields. It keeps Lines and Sequence in
+	// memory.
 	Two, Late bool
 	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the
 	// plane will soon refuse this version.
 	Gate     int64
 	Retiring bool
-	// Wanted holds, for each signed material, the version that machines should have. It is 0 if no
-	// version of this material is retiring. Every version other than Wanted counts as retiring,
-	// except those below Spared.
+	// Wanted holds the version of each signed material that machines should have, or 0 if no version is
+	// retiring. Any other version is treated as retiring, unless it is lower than the one in Spared.
 	Wanted, Spared Held
-	// OwnURL reports whether a URL belongs to the plane. Reported text keeps such URLs, even if
-	// their host is a network address (R18). If OwnURL is nil, text keeps no address.
+	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
+	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
 	OwnURL func(url string) bool
 }
 
@@ -114,9 +113,8 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
 	t.Signers, t.Capacity, t.Answers = signers(b.Signers), capacity(b.Capacity), answers(b.Answers)
-	// Own lists the codes of the blockers that agentd itself detected. agentd sends
-	// it until the probes have run. A check with Own updates only these blockers,
-	// and the others stay as they were (R15).
+	// Until the probes have run, agentd sends b.Own: the codes of the blockers that it detects by itself. Such
+	// a check updates only those blockers and keeps the others (R15).
 	if len(b.Own) > 0 {
 		var found []wire.Blocker
 		if b.Readiness != nil {
@@ -175,8 +173,7 @@ func stopReason(s string) string {
 	return wire.ReasonSignal
 }
 
-// blockers returns the blockers that replace the stored ones. A blocker that was already stored
-// keeps its Since.
+// blockers sanitizes the reported blockers for storage. A blocker that was already stored keeps its Since time.
 func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
 	since := make(map[string]*wire.Time, len(old))
 	for _, b := range old {
@@ -211,8 +208,8 @@ func (r *Row) answer(echo wire.Requests) {
 		r.AnswerLogs(*echo.Logs)
 	}
 	clear(&r.Asked.Probe, echo.Probe)
-	// An old agent answers a request to change the kind of its credential by only
-	// rotating the secret. The request then stays open.
+	// When asked to switch to another kind of credential, an old agent only rotates its secret. In that case
+	// the request stays open.
 	if r.Credential.There() {
 		clear(&r.Asked.Rotate, echo.Rotate)
 		if r.Asked.Rotate.IsZero() {
@@ -275,9 +272,8 @@ func trimEdge(s string) string {
 // text makes a sentence safe to store and display.
 func text(s string, ownURL func(string) bool) string { return clean(s, maxText, ownURL) }
 
-// clean makes text safe to display. It removes control characters, which could move
-// the cursor of a terminal, and network addresses (R18), and cuts off text that is
-// too long. It keeps the addresses in URLs of the plane.
+// clean makes text safe to display and truncates it to limit characters. It removes control characters, which
+// could move a terminal's cursor. It also removes network addresses (R18), except in the plane's own URLs.
 func clean(s string, limit int, ownURL func(string) bool) string {
 	s = strings.Map(func(c rune) rune {
 		switch {
@@ -301,8 +297,8 @@ func clean(s string, limit int, ownURL func(string) bool) string {
 	return s
 }
 
-// redactExcept removes the network addresses from s, except in URLs for which ownURL returns true.
-// A path after such a URL is not part of it.
+// redactExcept removes the network addresses from s, except in URLs for which ownURL returns true. The
+// exception covers only the scheme, host and port, not the path.
 func redactExcept(s string, ownURL func(string) bool) string {
 	const scheme = "https://"
 	var b strings.Builder
@@ -317,7 +313,7 @@ func redactExcept(s string, ownURL func(string) bool) string {
 		if n := strings.IndexAny(rest[start+len(scheme):], "/ \"'(),;<>"); n >= 0 {
 			end = start + len(scheme) + n
 		}
-		own := strings.TrimRight(rest[start:end], ".:") // the punctuation of the sentence
+		own := strings.TrimRight(rest[start:end], ".:") // drop trailing punctuation
 		if !ownURL(own) {
 			from = start + len(scheme)
 			continue
@@ -330,8 +326,8 @@ func redactExcept(s string, ownURL func(string) bool) string {
 	return b.String()
 }
 
-// Code returns the code of a blocker in lower case, with "_" in place of every character except
-// letters, digits, "_", "-" and the dot. Only codes of third-party probes contain a dot.
+// Code normalizes a blocker code: it converts letters to lower case, keeps digits, "_", "-" and ".", and
+// replaces everything else with "_". Only codes from third-party probes contain a dot.
 func Code(s string) string {
 	if len(s) > maxWord {
 		s = s[:maxWord]

@@ -9,10 +9,10 @@ package machine
 // check echoes the mark from the answer to the previous check. If that answer was
 // lost, the check echoes the same mark as the previous check.
 //
-// One machine has one line at a time. A restart or a reverted snapshot begins a new line and
-// usually ends the old one. If a check was delayed past a restart, the old line continues once. If
-// there are two machines, both lines continue in turns. After turnsOfTwo such turns without a new
-// line in between, Lines reports two machines.
+// One machine has one line at a time. A restart or a reverted snapshot begins a new line and usually ends the
+// old one. If a check was delayed past a restart, the old line continues once. If there are two machines, the
+// checks alternate between two lines. After turnsOfTwo such switches without a new line in between, Lines
+// reports two machines.
 //
 // A false alarm is possible in one case: the memory of a machine is reverted to a
 // snapshot from before a restart, and another check is delayed past the same
@@ -26,12 +26,11 @@ type Lines struct {
 	turns         uint8
 }
 
-// turnsOfTwo is how often the checks must change between two lines before Lines reports two
-// machines. One machine with a delayed check causes only two changes: first its old line continues,
-// and then its new line.
+// turnsOfTwo is how often the checks must switch between two lines before Lines reports two machines. One
+// machine with a delayed check causes only two switches: first its old line continues, and then its new line.
 const turnsOfTwo = 3
 
-// line is the last check of one run. Zero means none.
+// line describes the latest check of one agentd run. The zero value means that no check has arrived.
 type line struct{ run, mark, echo uint64 }
 
 func (l line) goesOn(run, echo uint64) bool {
@@ -72,18 +71,18 @@ func sum[T string | []byte](s T) uint64 {
 // Sequence remembers the number of a machine's last check in its current run of
 // agentd. It is kept in memory only.
 type Sequence struct {
-	run  uint64 // a hash of the run's name
+	run  uint64 // hash of the run's instance ID
 	seq  uint64 // number of the last check that was not late
-	late uint64 // number of the latest late check that arrived after check seq; 0: none
+	late uint64 // number of the most recent late check since seq was set, or 0
 }
 
 // Late records an accepted check. It reports whether the check arrived late, which
 // means after a newer check of the same run. Passing the same check again gives the
 // same answer.
 //
-// A single check with a lower number than the newest check was delayed on its way. If the next
-// check has a higher number than the delayed one, but still a lower one than the newest, it is not
-// late: the machine was reverted to a snapshot of its memory and continues to count from there.
+// A single check with a lower number than the newest one is assumed to be delayed. If the next check continues
+// upwards from that lower number (say 9, then 4, then 5), it is not late: the machine was reverted to a memory
+// snapshot and is counting on from there.
 func (s *Sequence) Late(run string, seq uint64) bool {
 	r := sum(run)
 	if s.run == r && seq < s.seq && (s.late == 0 || seq <= s.late) {

@@ -5,32 +5,29 @@ import "time"
 // Meter limits how often one machine can make the plane write or issue something.
 // Without it, a single admitted machine could fill the disk with its rotations.
 //
-// Every such request has a price. A machine pays from its credit, which is restored
-// evenly over time (the generic cell rate algorithm). All amounts are multiples of
-// a quarter of the minimum time between two checks (Policy.MinGap), so that the
-// limit also fits test labs. With the normal minimum of 10 seconds:
+// Every such request has a price. A machine pays from its credit, which is restored evenly over time (the
+// generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster checks in test
+// labs. With the normal MinGap of 10 seconds:
 //
-//   - A machine whose readiness changes before every check uses half of the credit that
-//     it gets back.
+//   - A machine whose readiness changes before every check spends credit half as fast as it regains it.
 //   - A rotation costs 30 seconds: the machine stages a secret and then uses it in a
 //     check. Both write to the audit log.
-//   - The full credit is worth two minutes. It covers an install, which checks,
-//     rotates, fetches material and checks again, and further restarts and rotations
-//     right after it.
+//   - The full credit is worth two minutes. That covers an install (check, rotate, fetch material, check
+//     again), with room for more restarts and rotations right afterwards.
 //
 // The zero Meter has its full credit.
 type Meter struct {
 	full int64 // when the machine will have its full credit again, in microseconds since 1970
 }
 
-// Price is what a request costs, in quarters of the minimum time between two checks.
+// Price is the cost of a request, in units of Policy.MinGap/4.
 type Price int64
 
 const (
 	PriceRead       Price = 1 // for a request that fetches material, or repeats a rotation whose answer was lost
 	PriceWrite      Price = 2 // for a request that changes the machine's row, or gets a certificate
 	PriceCredential Price = 5 // for a request that stages a secret or key, and again for the first use of that secret or key
-	PriceUpload     Price = 8 // for the upload of a log; uploads have a Meter of their own, so that they never use up the credit for checks
+	PriceUpload     Price = 8 // for a log upload, which has a separate Meter so that it cannot starve checks
 	credit          Price = 48
 )
 
@@ -54,7 +51,7 @@ func (m *Meter) Take(p Price, gap time.Duration, now time.Time) (wait time.Durat
 	return 0
 }
 
-// Return gives back what Take charged for a request.
+// Return refunds what Take charged for a request.
 func (m *Meter) Return(p Price, gap time.Duration) {
 	m.full -= int64(p) * max(1, gap.Microseconds()/4)
 }

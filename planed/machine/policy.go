@@ -30,30 +30,29 @@ func (p Policy) Silence() time.Duration {
 	return max(12*p.MinGap(), 2*p.Interval+2*p.MinGap())
 }
 
-// Flat is how long the old version of a material must be unused before the plane
-// refuses it. It is longer than the slowest machine waits between two checks, even
-// if one check is lost.
+// Flat is how long the old version of a material must be unused before the plane refuses it. It exceeds the
+// longest gap between a machine's checks, even if one check is lost.
 func (p Policy) Flat() time.Duration { return 2*p.Interval + p.MinGap() }
 
-// Epoch describes when the plane was down. Opened is when the store was opened. Alive is the
-// last time at which the previous run is known to have worked, and zero for a new store. If the
-// clock of the plane jumps or its host sleeps, this counts as a restart of the plane.
+// Epoch describes when the plane was down. Opened is when the store was opened. Alive is the last time the
+// previous process was known to be running, or zero for a new store. A clock jump or a suspend of the plane's
+// host is treated as a restart.
 type Epoch struct {
 	Opened, Alive time.Time
 }
 
-// stepped is how far the wall clock must deviate from the monotonic clock to count as a jump.
-// Smaller deviations are usual corrections of a clock, for example by NTP.
+// stepped is how far the wall clock must deviate from the monotonic clock to count as a jump. Smaller
+// deviations are routine clock corrections, for example by NTP.
 const stepped = 10 * time.Second
 
-// After returns e unchanged if the clock did not jump and the host did not sleep between the two
-// times. Otherwise, it returns a new epoch. Both times need a monotonic reading, except in tests.
+// After returns a new epoch if the clock jumped or the host slept between the two times, and e otherwise. Both
+// times need a monotonic reading, except in tests.
 func (e Epoch) After(seen, now time.Time) Epoch {
 	return e.afterParts(seen.Round(0), now.Round(0).Sub(seen.Round(0)), now.Sub(seen))
 }
 
-// afterParts does the work of After. wall is the time that passed on the wall clock, and ran
-// the time that passed on the monotonic clock.
+// afterParts implements After. It takes the elapsed time on the wall clock (wall) and on the monotonic clock
+// (ran).
 func (e Epoch) afterParts(seen time.Time, wall, ran time.Duration) Epoch {
 	if by := wall - ran; by < stepped && by > -stepped {
 		return e
@@ -65,12 +64,11 @@ func (e Epoch) afterParts(seen time.Time, wall, ran time.Duration) Epoch {
 // present when the plane went down, its silence starts when the plane is up again:
 // an outage of the plane makes no machine absent (R19).
 func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
-	// If the last check is in the future, the clock was set back after it. A last check that is
-	// only slightly later than now does not mean this: another request was handled at the same
-	// time.
+	// A last check far in the future means that the clock was set back. One that is only slightly ahead comes
+	// from a concurrent request.
 	future := last.After(now.Add(p.Silence()))
-	// If Alive is zero, the previous run did not record how long it worked. The
-	// silence is then counted from the start of this run.
+	// If Alive is zero, the previous run did not record when it was last alive. The silence is then counted
+	// from the start of this run.
 	switch {
 	case !future && !last.Before(e.Opened):
 		return last
@@ -82,8 +80,7 @@ func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
 	return last
 }
 
-// Presence returns present, absent or never. For an absent machine, absentSince is
-// when it became absent.
+// Presence returns "present", "absent" or "never". For an absent machine, absentSince is when it became absent.
 func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince time.Time) {
 	if last.IsZero() {
 		return wire.Never, time.Time{}

@@ -1,8 +1,7 @@
-// Package machine defines what the plane stores about one machine, and how a check,
-// an admission, a person's change or a deletion changes it. Its functions are pure:
-// they do no I/O and read no clock. A store loads a Row, calls one method, and
-// writes the Row and the returned audit events in one transaction. All decisions
-// are made here, so every store behaves the same.
+// Package machine defines what the plane stores about one machine, and how checks, admissions, edits and
+// deletions affect that record. Its functions are pure: they do no I/O and read no clock. A store loads a Row,
+// calls one method, and writes the Row and the returned audit events in one transaction. All decisions are made
+// here, so every store behaves the same.
 //
 // Three facts stay separate. Presence is computed from the age of the last check
 // when somebody asks. Lifecycle depends on what the machine last said and whether
@@ -51,25 +50,25 @@ type Row struct {
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
 	Told         Told
 	Asked        Asked
-	LastCheck    time.Time // zero: never. Saved with a delay, so a crash can lose the time of the latest check
+	LastCheck    time.Time // zero before the first check. Saved with a delay, so a crash can lose the latest value
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
-	BarredAt     time.Time // when the secret was last presented although a certificate is required. Only in memory
-	// CloneSuspected is true if two machines seem to share this identity. It is cleared when
-	// only one of them can continue: by a new generation or another admission.
+	BarredAt     time.Time // when the secret was last presented in place of a required certificate. Only in memory
+	// CloneSuspected is true if two machines seem to share this identity. A new credential generation or a
+	// readmission clears it, because only one of the two can continue after that.
 	CloneSuspected bool
 	// Gate is the version of the gate token that was last presented, 0 for none.
 	Gate     int64
 	GateUses Uses
-	// Held are the versions of signed material that the machine reported.
+	// Held contains the versions of signed material that the machine reported.
 	Held               Held
 	URLUses, TrustUses Uses
 	Deleted            *Deleted
-	Waiting, Claimed   int // how many orders wait for the machine, and how many it has. Only in memory
+	Waiting, Claimed   int // numbers of waiting and claimed orders. Only in memory
 }
 
-// Held are versions of the signed materials, 0 for none: the URL of the plane, and
-// the trust roots. The machine reports them itself. A false report only affects the
-// rotation of that machine.
+// Held contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
+// version is 0 if the machine has none. The machine reports these versions itself. A false report only affects
+// the rotation of that machine.
 type Held struct {
 	URL   int64 `json:"url,omitempty"`
 	Trust int64 `json:"trust,omitempty"`
@@ -89,7 +88,7 @@ func heldOf(have map[string]int64) Held {
 	return Held{bound(have[wire.MaterialURL]), bound(have[wire.MaterialTrust])}
 }
 
-// Holds is the version of a kind of material that the machine last presented.
+// Holds returns the version of the given material that the machine last presented.
 func (r *Row) Holds(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
@@ -100,7 +99,7 @@ func (r *Row) Holds(kind string) int64 {
 	return r.Gate
 }
 
-// UsesOf counts how often the machine used the retiring version of a kind.
+// UsesOf returns the machine's uses of the retiring version of the given material.
 func (r *Row) UsesOf(kind string) Uses {
 	switch kind {
 	case wire.MaterialURL:
@@ -111,18 +110,17 @@ func (r *Row) UsesOf(kind string) Uses {
 	return r.GateUses
 }
 
-// Uses counts the uses of a version since it began to retire. Like LastCheck, it is
-// saved with a delay.
+// Uses records how often a version has been used since it began to retire. Like LastCheck, it is saved with a
+// delay.
 type Uses struct {
 	Count int64
-	Last  time.Time // zero: never
+	Last  time.Time // zero if the version has not been used
 }
 
-// Told is what the machine last reported about itself. Stores keep it in this JSON format, and
-// people see the embedded wire types unchanged. A new field is therefore added only in
-// core/wire and in the method tell().
+// Told is what the machine last reported about itself. Stores keep it in this JSON format, and people see the
+// embedded wire types unchanged. A new field is therefore added only in core/wire and in Row.tell.
 type Told struct {
-	Instance string     `json:"instance,omitempty"` // one run of agentd
+	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
 	Seq      uint64     `json:"seq,omitempty"`      // number of the last check that changed the row; the numbers start again with each Instance
 	Digest   BodyDigest `json:"body,omitzero"`
 	Said     string     `json:"said,omitempty"` // "" (never), wire.SaidRunning or wire.SaidStopping
@@ -131,7 +129,7 @@ type Told struct {
 	Boot     string     `json:"boot,omitempty"`
 	wire.MachineAgent
 	Blockers []wire.Blocker `json:"blockers,omitempty"`
-	ProbedAt time.Time      `json:"probed_at,omitzero"` // zero: no check has carried readiness yet
+	ProbedAt time.Time      `json:"probed_at,omitzero"` // zero until a check reports readiness
 	Signers  []string       `json:"signers,omitempty"`  // fingerprints of the keys whose orders the machine accepts
 	Stale    bool           `json:"stale,omitempty"`    // ProbedAt belongs to an earlier run of agentd
 	Capacity *wire.Capacity `json:"capacity,omitempty"`
@@ -141,9 +139,8 @@ type Told struct {
 // check, the body does not need to be decoded.
 type BodyDigest [16]byte
 
-// bodyFormat is a part of every BodyDigest. Raise it when the method tell() reads an additional
-// field of the body. A machine possibly sends the same body as before the update of the plane. With
-// an unchanged digest, the updated plane would not read the new field in it.
+// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
+// Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 const bodyFormat = 2
 
 // DigestBody returns the digest of a check's body.
@@ -168,7 +165,7 @@ func (d *BodyDigest) UnmarshalText(b []byte) error {
 // Asked holds the times of requests that the machine has not answered yet (R16).
 type Asked struct {
 	Logs, Rotate, Probe time.Time
-	LogLines            int // how many lines Logs asks for; 0 means wire.DefaultLogLines
+	LogLines            int // number of log lines requested; 0 means wire.DefaultLogLines
 }
 
 // Deleted records when and by whom a machine was deleted.
@@ -182,13 +179,12 @@ type Deleted struct {
 type By struct {
 	Actor  string // as in the audit log: person:dana, token:ci
 	Person string // the person, or the owner of the token
-	Owner  bool   // the person has the role owner
+	Owner  bool   // the person has the "owner" role
 	// Session is the digest of the session or token. A store looks it up again in the
 	// transaction that makes the change, so that a session that has just ended changes
 	// nothing. It is zero for commands on the host of the plane.
 	Session secret.Digest
-	// Proof is what the request proves in addition to the session. Changes of
-	// rights need it.
+	// Proof is the evidence, beyond the session, that the person consents. It is required to change rights.
 	Proof vouch.Proof
 }
 
@@ -231,7 +227,7 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 	return r, r.events(now, a.By.Actor, "machine.admit", map[string]string{"owner": r.Owner, "name": r.Name})
 }
 
-// Admit admits an installation again that already has a row (R6, R23).
+// Admit readmits an installation that already has a row (R6, R23).
 func (r *Row) Admit(a Admission, now time.Time) (identity.Admission, []audit.Event, error) {
 	before := r.Credential
 	outcome := r.Credential.Admit(a.Credential)
@@ -314,7 +310,7 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 	return r.events(now, by.Actor, "machine.label", detail), nil
 }
 
-// KindName is the name of a kind in documents. It is empty for NoKind.
+// KindName returns the wire name of a credential kind, or "" for NoKind.
 func KindName(r identity.Kind) string {
 	switch r {
 	case identity.Bearer:
@@ -368,9 +364,8 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	return r.events(now, by.Actor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
 }
 
-// Rotate stages the next generation for the machine itself, which presented a secret or
-// certificate. Rotate first records the use of this proof. If the proof is the staged generation,
-// this use makes it the current one, as in a check.
+// Rotate stages the next generation at the machine's own request. It first records the use of the presented
+// secret or certificate. As in a check, presenting a staged generation makes that generation current.
 func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.Time) (did Rotated, ev []audit.Event, err error) {
 	s, ev, used := r.Use(by, now)
 	did.Standing = s
@@ -379,8 +374,7 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 	}
 	did.Staged, err = r.Credential.Rotate(generation, digest)
 	if did.Staged {
-		// If the new digest replaces one that was never used, StagedAt does not change, because the
-		// rotation has been pending since then.
+		// Keep StagedAt if the new digest replaces an unused one: the rotation has been pending all along.
 		if r.StagedAt.IsZero() {
 			r.StagedAt = now
 		}
@@ -392,7 +386,7 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 
 // Rotated is the outcome of a request for the next generation or for a certificate.
 type Rotated struct {
-	Standing identity.Standing // standing of the presented proof before the request; if it is Next, the request made it Current
+	Standing identity.Standing // the proof's standing before the request; Next means that it has now become Current
 	Staged   bool              // the digest or key was staged by this request
 	Changed  bool              // the row must be written
 }
@@ -406,7 +400,7 @@ type Proof struct {
 // Bearer returns the proof of a machine that presented the secret with this digest.
 func Bearer(d secret.Digest) Proof { return Proof{Digest: d} }
 
-// Judge returns the standing of the proof for the credential of a row.
+// Judge compares the proof with a stored credential and returns the proof's standing.
 func (p Proof) Judge(r *identity.Row) identity.Standing {
 	if p.Key {
 		return r.JudgeKey(p.Digest)
@@ -452,7 +446,7 @@ func (r *Row) promoted(now time.Time) []audit.Event {
 // Certification is a machine's request for a certificate.
 type Certification struct {
 	Bearer secret.Digest // digest of the presented secret
-	Held   secret.Digest // digest of the key whose certificate opened the connection; zero if there is none
+	Held   secret.Digest // digest of the key in the connection's client certificate, or zero
 	Key    secret.Digest // digest of the key to certify
 	Until  time.Time     // when the certificate will expire
 	At     time.Time

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Traits are the facts of a row that decide its State, together with its presence. They change only
-// when the row changes, so a store can keep them in an index.
+// Traits is a bit set of the facts that, together with presence, determine a machine's State. Traits change
+// only when the row does, so a store can index them.
 type Traits uint8
 
 const (
@@ -41,7 +41,7 @@ func (r *Row) Traits() (t Traits) {
 	return t
 }
 
-// State has the states that people see, with the values of wire.Machine.
+// State is the state of a machine as people see it. The fields take the same values as in wire.Machine.
 type State struct {
 	Presence, Lifecycle, Readiness string
 	Accepting, CloneSuspected      bool
@@ -67,9 +67,9 @@ func (t Traits) State(presence string) State {
 	return s
 }
 
-// PresentSince returns the oldest time of a last check, in whole microseconds, with which a machine
-// is present. A store compares many times with the result instead of calling Presence for each.
-// Only a time after now still needs Presence.
+// PresentSince returns a cutoff time, in whole microseconds: a machine is present if its last check is at or
+// after the cutoff. This saves a store from calling Presence for every machine. A check that is dated in the
+// future still needs a call to Presence.
 func (p Policy) PresentSince(now time.Time, e Epoch) time.Time {
 	return time.UnixMicro(int64(sort.Search(int(now.UnixMicro()), func(micros int) bool {
 		presence, _ := p.Presence(time.UnixMicro(int64(micros)), now, e)

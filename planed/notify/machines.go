@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// trouble is a set of the following bits. Config.File contains their values.
+// trouble is a bit set of a machine's problems. The bit values are stored in Config.File.
 type trouble uint8
 
 const (
@@ -20,23 +20,23 @@ const (
 	cloned
 )
 
-// kinds selects the machines that have each kind of trouble.
+// kinds maps each kind of trouble to the selection that finds the affected machines.
 var kinds = map[trouble]store.Selection{absent: {Presence: wire.Absent}, blocked: {Readiness: wire.Blocked}, cloned: {CloneSuspected: true}}
 
-// condition is one kind of trouble of one machine.
+// condition is one kind of trouble on one machine.
 type condition struct {
 	machine string
 	kind    trouble // exactly one bit
 }
 
-// settling returns how long the beginning or the end of a condition must last before it is reported.
+// settling returns how long to wait before reporting that a condition has begun or ended.
 func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
 	switch {
 	case !begins:
-		// A single check makes a machine present for Silence, so a return must last longer.
+		// A single check keeps a machine present for Policy.Silence, so wait longer than that.
 		return n.Policy.Silence() * 3 / 2
 	case kind == blocked:
-		return n.Policy.Silence() / 2 // a start or an update often blocks a machine for some seconds
+		return n.Policy.Silence() / 2 // a start or an update often blocks a machine for a few seconds
 	}
 	return 0
 }
@@ -102,7 +102,7 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	return nil
 }
 
-// describe sets the event and the summary. It returns false if the change has no event.
+// describe fills in doc.Event and doc.Summary. It returns false if the change needs no notification.
 func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 	m := doc.Machine
 	name := cmp.Or(m.Name, m.ID)

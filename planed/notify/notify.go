@@ -1,14 +1,14 @@
-// Package notify tells the operator about machines and orders that need a person.
+// Package notify tells the operator about machines and orders that need attention.
 //
 // # Invariants
 //
-//   - A check never waits for a notification. Checks do not know this package: one goroutine reads the
-//     store in rounds, and holds no lock of the store while the operator's program runs.
-//   - Each state is reported once. A round compares the conditions of all machines with the reported
-//     ones, which a file keeps across restarts. So there is no queue of machine events that could
+//   - A check never waits for a notification. Checks do not know this package: one goroutine reads the store in
+//     rounds, and holds no store lock while the operator's program runs.
+//   - Each state is reported once. A round compares the conditions of all machines with those already reported,
+//     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.
-//   - A machine that changes back and forth is reported once, because a condition counts as over only
-//     after it has stayed away for a while (see Notifier.settling).
+//   - A flapping machine is reported once, because a condition is considered over only after it has been clear
+//     for a while (see Notifier.settling).
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
 //     one round, but it loses none.
@@ -44,7 +44,7 @@ type Store interface {
 type Config struct {
 	Store  Store
 	Policy machine.Policy
-	File   string        // keeps the reported conditions
+	File   string        // path of the file that records what has been reported
 	URL    func() string // returns the URL of the plane
 	Send   func(context.Context, *wire.Notification) error
 	Log    hclog.Logger
@@ -55,7 +55,7 @@ type Notifier struct {
 	Config
 	state   state
 	changed bool                     // state differs from the file
-	waiting map[condition]*scheduled // conditions that began or ended, and are not reported yet
+	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
 }
 
 // scheduled is an event that waits to be sent.
@@ -65,14 +65,14 @@ type scheduled struct {
 }
 
 const (
-	// maxAttempts is how often an event is tried. The pauses double, so with the default policy the
-	// attempts take about eleven hours.
+	// maxAttempts limits the attempts to send one event. The pause doubles after each failure, so with the
+	// default policy the attempts span about eleven hours.
 	maxAttempts = 12
-	// roundLimit is how long a round starts programs for machines, and then again for orders.
+	// roundLimit is how long a round keeps starting new notifications. Machines and orders each get this long.
 	roundLimit = 10 * time.Second
 )
 
-// Open returns a Notifier that continues where the last one ended.
+// Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
 	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}}
 	head, err := c.Store.AuditHead(ctx)
@@ -101,7 +101,8 @@ func (n *Notifier) Run(ctx context.Context) {
 	}
 }
 
-// about returns a notification without an event. It returns nil if the machine was deleted.
+// about returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
+// event.
 func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.Notification, error) {
 	row, err := n.Store.Machine(ctx, id)
 	if _, gone := errors.AsType[*store.GoneError](err); gone || errors.Is(err, store.ErrNotFound) {

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// endedOrder is an order whose end is in the audit log, and which is not reported yet.
+// endedOrder is an order that has ended, according to the audit log, but has not been reported yet.
 type endedOrder struct {
 	Machine string `json:"machine"`
 	ID      string `json:"id"`
@@ -21,13 +21,13 @@ type endedOrder struct {
 }
 
 const (
-	// maxOrders is the number of waiting orders at which collectOrders stops. Later orders stay in the
-	// audit log until there is room.
+	// maxOrders limits the backlog of unreported orders. At this size, collectOrders stops reading the audit
+	// log until there is room again.
 	maxOrders = 10000
 	auditPage = 200
 )
 
-// collectOrders finds the ends of orders in the new entries of the audit log.
+// collectOrders scans new audit entries for orders that have ended.
 func (n *Notifier) collectOrders(ctx context.Context) error {
 	for len(n.state.Orders) < maxOrders {
 		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPage})

@@ -52,7 +52,8 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	return err
 }
 
-// forPlanedOnly reports whether a variable lets a process report its state to systemd.
+// forPlanedOnly reports whether an environment variable belongs to systemd's notification protocol. The
+// operator's program must not inherit such variables.
 func forPlanedOnly(variable string) bool {
 	return strings.HasPrefix(variable, "NOTIFY_SOCKET=") || strings.HasPrefix(variable, "WATCHDOG_")
 }

@@ -15,11 +15,11 @@ type state struct {
 	Orders   []endedOrder       `json:"orders"`
 }
 
-// maxState is the limit of the file, in bytes. A million absent machines need 33 MB.
+// maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
 const maxState = 512 << 20
 
-// load reads the file. head is the number of the last audit entry. Without a usable file, the Notifier
-// reports all current conditions, but no order that has already ended.
+// load reads the state file. head is the number of the last audit entry. Without a usable file, the Notifier
+// reports all current conditions, but skips orders that have already ended.
 func (n *Notifier) load(head uint64) {
 	b, err := durable.ReadPrivate(n.File, maxState)
 	if err == nil {

@@ -3,16 +3,16 @@ package store
 // DamagedError is the error for a store that cannot be opened because its data is damaged.
 type DamagedError struct {
 	Path    string
-	Problem string // the first damage that was found
+	Problem string // the first problem found
 }
 
 func (e *DamagedError) Error() string { return e.Path + " is damaged: " + e.Problem }
 
 // Remains describes the readable part of a damaged store.
 type Remains struct {
-	// FirstEntry and LastEntry are the numbers of the newest audit entries that form a valid chain.
-	// Both are 0 if no entry is readable.
+	// FirstEntry and LastEntry are the sequence numbers at the two ends of the newest valid chain of audit
+	// entries. Both are 0 if no entry is readable.
 	FirstEntry, LastEntry uint64
-	// LostEnd is true if the log possibly had entries after LastEntry.
+	// LostEnd is true if the log may have had entries after LastEntry.
 	LostEnd bool
 }

@@ -11,24 +11,24 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// ErrFull means that there is no room for another request for approval. It only occurs if people
-// have looked at all waiting requests, because a new request replaces none of these.
+// ErrFull means that there is no room for another request for approval. A new request can evict any request
+// that nobody has looked at, so this error occurs only if people have looked at all of them.
 var ErrFull = errors.New("too many machines are waiting for approval")
 
-// ErrNoCode is the answer to every code that finds no waiting machine. The answer does not say
-// whether the code is unknown, expired, refused or used.
+// ErrNoCode is the answer to any code that matches no waiting machine. The answer does not say whether the code
+// is unknown, expired, refused or used.
 var ErrNoCode = errors.New("no machine waits with this code")
 
-// BlockedError is the error for a person who entered too many wrong codes. For a
-// while, it is the answer to every code of this person, including correct ones.
+// BlockedError is the error for a person who entered too many wrong codes. For a while, every code that this
+// person enters gets this error, even a correct one.
 type BlockedError struct{ Wait time.Duration }
 
 func (e *BlockedError) Error() string {
 	return fmt.Sprintf("too many wrong codes; try again in %s", e.Wait.Round(time.Second))
 }
 
-// LivingError is the error for approving an installation whose credential has
-// already worked (R23).
+// LivingError is the error for approving an installation whose credential has already been used successfully
+// (R23).
 type LivingError struct{ Machine string }
 
 func (e *LivingError) Error() string {
@@ -40,7 +40,7 @@ type Decision struct {
 	By      machine.By
 	At      time.Time
 	Code    secret.Digest
-	Approve bool // false: deny
+	Approve bool // false denies the request
 	Name    string
 	Labels  map[string]string
 }
@@ -51,30 +51,28 @@ type Decided struct {
 	Request enroll.Request
 }
 
-// Polled is the answer to a poll of a waiting machine. It is zero while no person
-// has decided.
+// Polled is the answer to a waiting machine's poll. It is zero until a person decides.
 type Polled struct {
-	Machine    string // empty while no person has decided
+	Machine    string // empty until a person decides
 	Generation int64
 	Name       string
 	Owner      string
 }
 
-// Enrollments is the part of a store that is about machines waiting for approval.
+// Enrollments is the part of a store that handles machines waiting for approval.
 type Enrollments interface {
-	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is
-	// taken, or ErrFull. The request replaces a pending one of the same installation, and others if
-	// there is no room (enroll.Table). Enroll does not wait for the disk, because anybody can send
-	// requests.
+	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or
+	// ErrFull. The request replaces any pending one from the same installation, and can evict others if the
+	// table is full (see enroll.Table). Enroll does not wait for the disk, because anybody can send requests.
 	Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error
-	// Look finds a waiting machine for a person. If the code finds none, the
-	// failure is counted in the same transaction and the answer is ErrNoCode. A
-	// person over the limit gets a *BlockedError, and the code is not looked up.
+	// Look finds a waiting machine by the code that a person entered. If the code matches no machine, the
+	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a
+	// *BlockedError, and the code is not looked up.
 	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
 	// Decide approves or denies a waiting machine. It returns the same errors as
 	// Look, and *LivingError.
 	Decide(ctx context.Context, d Decision) (Decided, error)
-	// Poll returns the decision to the holder of the poll secret. An approval is
-	// returned once. In every other case the error is ErrNotFound.
+	// Poll returns the decision to the holder of the poll secret. An approval is returned only once. If the
+	// request was denied, has expired or is unknown, the error is ErrNotFound.
 	Poll(ctx context.Context, poll secret.Digest, now time.Time) (Polled, error)
 }

@@ -10,16 +10,16 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Lists is the part of a store that selects and counts machines. Only ReadMachines reads rows. The
-// other methods use an index. All methods leave out deleted machines, and see every change that was
-// answered before the call.
+// Lists is the part of a store that selects and counts machines. Only ReadMachines reads rows. The other
+// methods use an index. All methods leave out deleted machines, and see every change that completed before the
+// call.
 type Lists interface {
-	// FindMachines returns at most limit selected machines, sorted by name and ID. The list starts
-	// behind the place after, which is zero for the first page and the last result for the next one.
-	// A machine that is renamed meanwhile can be on two pages or on none.
+	// FindMachines returns up to limit selected machines, sorted by name and ID. For the first page, "after" is
+	// zero. For later pages, it is the last result of the previous page. A machine that is renamed between
+	// calls can appear twice or not at all.
 	FindMachines(ctx context.Context, sel Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
-	// ReadMachines calls f for the machines with the IDs of these places, in the same order. It
-	// skips a machine that sel does not select any more. No transaction or lock is held while f runs.
+	// ReadMachines calls f for each machine in places, in order. It skips machines that no longer match sel. No
+	// transaction or lock is held while f runs.
 	ReadMachines(ctx context.Context, sel Selection, places []wire.MachinePlace, f func(*machine.Row) error) error
 	// Census counts the selected machines. If label is not empty, it also counts them for each
 	// value of this label.
@@ -43,12 +43,13 @@ type Selection struct {
 	Accepting                      *bool
 	CloneSuspected                 bool
 
-	// Policy and Now decide the presence of a machine.
+	// Policy and Now are used to compute each machine's presence.
 	Policy machine.Policy
 	Now    time.Time
 }
 
-// Selects defines the meaning of a selection. An index must give the same result.
+// Selects reports whether a row matches the selection. It is the reference implementation: an index must give
+// the same result.
 func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
 	presence, _ := s.Policy.Presence(r.LastCheck, s.Now, e)
 	return r.Deleted == nil && allows(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
@@ -58,7 +59,7 @@ func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
 		s.SelectsState(r.Traits().State(presence))
 }
 
-// SelectsState is the part of Selects that is about the state.
+// SelectsState is like Selects, but checks only the conditions on the machine's state.
 func (s *Selection) SelectsState(st machine.State) bool {
 	return allows(s.Presence, st.Presence) && allows(s.Lifecycle, st.Lifecycle) && allows(s.Readiness, st.Readiness) &&
 		(s.Accepting == nil || *s.Accepting == st.Accepting) && (!s.CloneSuspected || st.CloneSuspected)
@@ -69,21 +70,21 @@ func allows(want, have string) bool { return want == "" || want == have }
 // MaxGroups limits the length of Census.Groups and of Census.Blockers.
 const MaxGroups = 1000
 
-// Census counts selected machines.
+// Census holds statistics on the selected machines.
 type Census struct {
 	Counts
-	// Blockers counts the machines by the codes of their blockers, warnings included.
+	// Blockers maps each blocker code, including warnings, to the number of machines that report it.
 	Blockers map[string]int
-	// Groups has the counts for each value of the label. Rest counts the machines that are in no
-	// group: they lack the label, or the label has more than MaxGroups values.
+	// Groups has the counts for each value of the label passed to Lists.Census. Rest counts the machines that
+	// are in no group: they lack the label, or the label has more than MaxGroups values.
 	Groups map[string]*Counts
 	Rest   Counts
 }
 
-// Counts counts machines by state.
+// Counts holds the number of machines in each state.
 type Counts wire.MachineCounts
 
-// Add counts n machines that have this state.
+// Add adds n machines in state s to the counts.
 func (c *Counts) Add(s machine.State, n int) {
 	add := func(count *int, applies bool) {
 		if applies {

@@ -21,7 +21,7 @@ var (
 // LogUpload is a machine's answer to a request for its log.
 type LogUpload struct {
 	MachineRequest
-	Request time.Time // the request that the upload answers
+	Request time.Time // timestamp of the request that the upload answers
 	// Content decodes the upload. It is called at most once, and only if the credential is accepted
 	// and the request is open.
 	Content func() (packed []byte, truncated bool, err error)
@@ -30,24 +30,24 @@ type LogUpload struct {
 // LogUploaded is the outcome of a LogUpload.
 type LogUploaded struct {
 	Standing identity.Standing // if it is neither Current nor Next, the upload was refused
-	Stored   bool              // false: the request is not open
+	Stored   bool              // false if the upload matches no open request
 }
 
-// Log is the latest upload of a machine.
+// Log is the log that a machine uploaded most recently.
 type Log struct {
 	RequestedAt, UploadedAt time.Time
 	Truncated               bool
 	Packed                  []byte // see package logtext
 }
 
-// Logs is the part of a store that is about uploaded logs.
+// Logs is the part of a store that handles uploaded logs.
 //
 // One transaction stores a log and clears its request (R16). After a crash, the store therefore has
 // either the open request, which the machine answers again, or the whole log.
 type Logs interface {
-	// UploadLog replaces the log of a machine. It returns a *LimitError if the machine uploads too
-	// often, and ErrLogsFull above MaxLogBytes. An error from u.Content is returned unchanged. After
-	// an error, the request stays open.
+	// UploadLog replaces the log of a machine. It returns a *LimitError if the machine uploads too often, and
+	// ErrLogsFull if the total size would exceed MaxLogBytes. An error from u.Content is returned unchanged.
+	// After an error, the request stays open.
 	UploadLog(ctx context.Context, u LogUpload) (LogUploaded, error)
 	// Log returns a log that is younger than wire.LogLife, or else ErrNoLog. It can also return
 	// machine.ErrNotYours and the errors of Machines.Machine.

@@ -10,11 +10,11 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// OrderFilter selects orders. A field that is zero restricts nothing.
+// OrderFilter selects orders. Fields with zero values are ignored.
 type OrderFilter struct {
 	Machine   string
 	ID        string
-	State     string // the state at the time Now
+	State     string // evaluated as of OrderFilter.Now
 	Failed    bool   // see order.Order.Failed
 	Submitter string
 	Since     time.Time
@@ -23,37 +23,37 @@ type OrderFilter struct {
 	Now       time.Time
 }
 
-// MachineRequest holds the fields that a machine's order requests and log uploads share.
+// MachineRequest identifies the machine that sends an order request or uploads a log.
 type MachineRequest struct {
 	Machine   string
 	Presented machine.Proof
 	At        time.Time
-	Gap       time.Duration // minimum time between two checks (see machine.Meter.Take); 0: no limit
+	Gap       time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 }
 
 // OrderOffer is the outcome of a claim.
 type OrderOffer struct {
 	Standing identity.Standing // if it is neither Current nor Next, the claim was refused
-	Order    *order.Order      // nil: no order can start now
+	Order    *order.Order      // nil if no order can start now
 	Sealed   []byte            // the encrypted text
 	More     bool              // another order can start now, too
-	Next     time.Duration     // when the machine should ask again if no check announces an order
+	Next     time.Duration     // how long the machine should wait before it asks again unprompted
 }
 
 // OrderReported is the outcome of a report.
 type OrderReported struct {
 	Standing identity.Standing // if it is neither Current nor Next, the report was refused
-	Order    *order.Order      // nil: there is no such order
+	Order    *order.Order      // nil if there is no such order
 	Changed  bool              // the report changed the state
 }
 
-// OrderCounts counts orders that have not ended.
+// OrderCounts holds the totals for unfinished orders.
 type OrderCounts struct {
 	Waiting, Claimed int
 	Bytes            int64 // the size of their encrypted texts
 }
 
-// Orders is the part of a store that is about orders. The rules for orders are in package order.
+// Orders is the part of a store that handles orders. The rules for orders are in package order.
 type Orders interface {
 	// SubmitOrder stores an order. If the machine has an order with the same ID and content, it
 	// returns that order, and created is false. If there is no such machine, the error is
@@ -64,16 +64,14 @@ type Orders interface {
 	// person is not allowed to see it. If it is too late to cancel the order, the error is
 	// order.ErrStarted or order.ErrEnded.
 	CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error)
-	// Orders returns the orders that the person is allowed to see, the latest first. If there are
-	// more, next is the OrderFilter.Before with which the caller gets them. Otherwise, it is 0.
+	// Orders returns the orders that the person is allowed to see, newest first. To get the following page,
+	// pass next as OrderFilter.Before. On the last page, next is 0.
 	Orders(ctx context.Context, f OrderFilter, by machine.By) (all []*order.Order, next uint64, err error)
-	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is
-	// locked and whether the machine has another owner. If so, it cancels the order and tries the
-	// next one.
+	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is locked and
+	// whether the machine has changed owners. In either case, it cancels the order and tries the next one.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
-	// ReportOrder applies a report. If the report is nil, the machine only says that it still has
-	// the order.
+	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
 	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)
-	// CountOrders counts all orders that have not ended, from memory.
+	// CountOrders returns the totals for unfinished orders without reading the disk.
 	CountOrders() OrderCounts
 }

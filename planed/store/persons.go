@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Errors of changes to persons.
+// Errors returned when changing a person.
 var (
 	// ErrLastOwner is the error for a change that would leave no owner who can log
 	// in. After that, people could only be added on the host of the plane.
@@ -24,13 +24,12 @@ var (
 	ErrKeyTaken = errors.New("the key already belongs to another person")
 	// ErrTooManyKeys is the error for adding a key to a person who has MaxKeys
 	// keys.
-	ErrTooManyKeys = errors.New("a person has at most 32 keys")
+	ErrTooManyKeys = errors.New("a person can have at most 32 keys")
 	// ErrTooManyTokens is the error for creating a token for a person who has MaxTokens tokens.
-	ErrTooManyTokens = errors.New("a person has at most 1000 automation tokens")
-	// ErrKeyRemoved is the error for an invitation that is used with a key that was
-	// removed from the same person, for example because it was stolen. Only an
-	// invitation from the host of the plane restores such a key, because a thief may
-	// have removed it.
+	ErrTooManyTokens = errors.New("a person can have at most 1000 automation tokens")
+	// ErrKeyRemoved is the error for accepting an invitation with a key that was removed from the invited
+	// person, for example after a theft. An invitation created on the plane's host does restore the key, in
+	// case it was a thief who removed it.
 	ErrKeyRemoved = errors.New("this key was removed from the person, and an invitation does not bring it back")
 	// ErrSessionEnded is the error for a change whose session or token ended while
 	// the request was running.
@@ -48,16 +47,16 @@ func (e *OthersKeyError) Error() string {
 	return "the invitation is for " + e.Invited + ", but this key belongs to " + e.Owner
 }
 
-// NoKeyError is the error for a fingerprint that is not a key of the person.
+// NoKeyError is the error for a fingerprint that matches none of the person's keys.
 type NoKeyError struct{ Key string }
 
 func (e *NoKeyError) Error() string { return e.Key + " is not a key of this person" }
 
-// MaxKeys is the maximum number of keys of one person.
+// MaxKeys is the maximum number of keys per person.
 const MaxKeys = 32
 
-// MaxTokens is the maximum number of tokens of one person, including those that expired within the
-// last 30 days. A change of a token or person reads all tokens, so their number must stay small.
+// MaxTokens is the maximum number of tokens per person, including those that expired within the last 30 days.
+// Changing a token or person reads all tokens, so their number must stay small.
 const MaxTokens = 1000
 
 // Key is one SSH key of a person.
@@ -66,13 +65,13 @@ type Key struct {
 	Key         string // authorized_keys form, without comment
 	AddedAt     time.Time
 	LastUsed    time.Time // when a person last logged in with the key
-	VouchesAt   time.Time // when the key begins to vouch (package vouch); zero: it vouched from the start
+	VouchesAt   time.Time // when the key can first vouch for changes (see package vouch); zero means at once
 }
 
 // PersonInfo is everything that the store keeps about a person.
 type PersonInfo struct {
 	Person
-	Keys     []Key    // by fingerprint
+	Keys     []Key    // sorted by fingerprint
 	Sessions int      // number of valid sessions
 	Tokens   []string // names, sorted
 }
@@ -94,8 +93,8 @@ type PersonChange struct {
 
 	Lock      bool
 	Unlock    bool
-	Since     time.Time // for Unlock: also remove the keys and tokens that were added since this time; zero: remove none
-	Keep      []string  // for Unlock: fingerprints of keys that stay although they were added after Since
+	Since     time.Time // for Unlock: if set, also remove the keys and tokens added since this time
+	Keep      []string  // for Unlock: fingerprints of keys to exempt from that removal
 	Remove    bool
 	AddKey    *Key
 	RemoveKey string // a fingerprint
@@ -106,23 +105,22 @@ type PersonChanged struct {
 	Sessions    int      // number of sessions that ended
 	Tokens      []string // names of tokens that ended
 	Invitations int      // number of voided invitations: those for the person and those that the person made
-	Keys        []string // fingerprints of keys that were removed because of Since
+	Keys        []string // fingerprints of the keys removed because of PersonChange.Since
 	Orders      int      // number of cancelled orders
-	// Distrusted lists the fingerprints of keys whose signatures machines should not accept any
-	// more. After a lock or removal of the person, these are all keys of the person. After other
-	// changes, these are the removed keys.
+	// Distrusted lists the fingerprints of keys that machines should no longer trust: all of the person's keys
+	// if the person was locked or removed, and otherwise only the removed keys.
 	Distrusted []string
 }
 
-// Persons is the part of a store that is about persons.
+// Persons is the part of a store that handles persons.
 type Persons interface {
-	// Persons lists the persons by name, and the open invitations.
+	// Persons returns all persons, sorted by name, and the open invitations.
 	Persons(ctx context.Context, now time.Time) ([]PersonInfo, []Invited, error)
 	// KeyOwner returns the person who owns the key with this fingerprint, and the
 	// key. The error is ErrNotFound for an unknown key and for the key of a locked
 	// person.
 	KeyOwner(ctx context.Context, fingerprint string) (string, Key, error)
-	// ChangePerson applies a change. It changes nothing if it returns ErrNoPerson,
-	// machine.ErrNotYours, an error of package vouch or one of the errors above.
+	// ChangePerson applies a change. It changes nothing if it returns ErrNoPerson, machine.ErrNotYours, an
+	// error from package vouch or one of the errors above.
 	ChangePerson(ctx context.Context, c PersonChange) (PersonChanged, error)
 }

@@ -1,9 +1,8 @@
-// Package store defines what the plane needs from its store. The methods match what
-// the plane does (a check, an admission, a login) and not tables. One
-// implementation can therefore keep rows in memory over one file, and another can
-// consist of a few SQL statements. Packages machine and identity decide what a
-// change means. A store reads a row, lets them decide and writes the result,
-// together with the audit entries, in one transaction.
+// Package store defines what the plane needs from its store. The methods correspond to the plane's operations
+// (a check, an admission, a login) rather than to tables. One implementation can therefore keep rows in memory,
+// backed by one file, and another can consist of a few SQL statements. Packages machine and identity decide
+// what a change means. A store reads a row, lets those packages decide and writes the result, together with the
+// audit entries, in one transaction.
 //
 // Every implementation must pass the suite in storetest.
 //
@@ -17,16 +16,16 @@
 //
 // # Identity
 //
-// Every method that acts for a machine takes the digest of the presented secret and judges it
-// in the transaction that makes the change (R13). Every method that acts for a person takes a
-// machine.By and checks ownership in that transaction. A change to the rights of people also
-// needs a key that vouches for it (package vouch).
+// Every method that acts for a machine takes the digest of the presented secret and verifies it in the
+// transaction that makes the change (R13). Every method that acts for a person takes a machine.By and checks
+// ownership in that transaction. A change to people's rights also needs a key that vouches for it (package
+// vouch).
 //
 // # Limits
 //
-// Check, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the
-// plane write or issue (machine.Meter). Above the limit, they return a *LimitError. Only requests
-// with an accepted credential count, so nobody else can use up the credit of a machine.
+// Check, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
+// or issue (machine.Meter). Above the limit, they return a *LimitError. Only requests with an accepted
+// credential are charged, so nobody else can use up the credit of a machine.
 package store
 
 import (
@@ -50,15 +49,14 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrExists   = errors.New("already exists")
 	ErrBusy     = errors.New("the store is overloaded")
-	// ErrStorage wraps an error of the disk, such as a full or read-only one.
-	// Nothing was changed.
+	// ErrStorage wraps an I/O error, for example from a full or read-only disk. Nothing was changed.
 	ErrStorage = errors.New("the store cannot write")
 	// ErrRefused is the error for a login whose key is unknown and whose invitation
 	// is unknown, used or expired. All of these cases get the same error.
 	ErrRefused = errors.New("unknown key")
 	ErrClosed  = errors.New("the store is closed")
-	// ErrAuditCopy is the error for a removal of audit entries that differ from the
-	// exported ones, or were not exported.
+	// ErrAuditCopy is the error for pruning audit entries that are missing from the exported copy or differ
+	// from it.
 	ErrAuditCopy = errors.New("the copy does not contain all audit entries that would be removed")
 )
 
@@ -83,11 +81,11 @@ type GoneError struct{ Deleted *wire.Deleted }
 
 func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " was deleted" }
 
-// Check is one check of a machine. Body decodes the body. It is called at most once, and only if
-// the body could change the row.
+// Check is one check from a machine. The Body function decodes the request body. It is called at most once, and
+// only if the body could change the row.
 type Check struct {
 	Machine string
-	Gap     time.Duration // minimum time between two checks (see machine.Meter.Take); 0: no limit
+	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 	machine.Check
 	Body func() (*wire.CheckBody, error)
 }
@@ -97,9 +95,9 @@ type Checked struct {
 	Standing   identity.Standing
 	Generation int64 // current generation
 	Asked      machine.Asked
-	Toward     identity.Kind // the credential kind that a request to rotate asks for
+	Toward     identity.Kind // the target credential kind, if a rotation is requested
 	Held       machine.Held  // the versions of signed material that the machine reported
-	Orders     bool          // there is an order that the machine can possibly start
+	Orders     bool          // an order is waiting, and the machine may be able to start it
 }
 
 // Rotation is a request to stage the next credential of a machine.
@@ -109,13 +107,13 @@ type Rotation struct {
 	Generation int64
 	Digest     secret.Digest
 	At         time.Time
-	Gap        time.Duration // minimum time between two checks (see machine.Meter.Take); 0: no limit
+	Gap        time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 }
 
 // Certification is a request to certify a key.
 type Certification struct {
 	Machine string
-	Gap     time.Duration // minimum time between two checks (see machine.Meter.Take); 0: no limit
+	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 	machine.Certification
 }
 
@@ -131,48 +129,48 @@ type Admitted struct {
 	Outcome identity.Admission
 }
 
-// Machines is the part of a store that is about machines.
+// Machines is the part of a store that handles machines.
 type Machines interface {
 	// Check authenticates and records a check. A standing other than Current or Next is a
 	// refusal and not an error. An error from c.Body is returned unchanged.
 	Check(ctx context.Context, c Check) (Checked, error)
-	// Known reports, from memory, whether the proof belongs or belonged to the machine. It
-	// only decides whether a large request of the machine is read. The methods that change
-	// something judge the proof again.
+	// Known reports whether the proof belongs or once belonged to the machine, without reading the disk. The
+	// API uses it only to decide whether to read a large request. Methods that change something verify the
+	// proof again.
 	Known(id string, by machine.Proof) bool
-	// Rotate stages the next credential. The error is one of package identity if
-	// the rotation itself is refused.
+	// Rotate stages the next credential. It returns an error from package identity if the rotation itself is
+	// refused.
 	Rotate(ctx context.Context, r Rotation) (machine.Rotated, error)
-	// Certify decides whether the machine gets a certificate. The error is one of package identity
-	// if the key itself is refused.
+	// Certify decides whether the machine gets a certificate. It returns an error from package identity if the
+	// key itself is refused.
 	Certify(ctx context.Context, c Certification) (Certified, error)
 	Admit(ctx context.Context, a machine.Admission, now time.Time) (Admitted, error)
 	// Edit applies a person's change to one row. It returns a *GoneError for a
 	// deleted machine and ErrNotFound for an unknown one.
 	Edit(ctx context.Context, id string, change Change) (*machine.Row, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	// CountMachines returns the number of machines that are not deleted, from memory.
+	// CountMachines returns the number of machines that are not deleted, without reading the disk.
 	CountMachines() int
 	// EachMachine calls f for every machine that is not deleted, ordered by ID. No
 	// transaction and no lock is held while f runs.
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
-	// Rotations counts the pending rotations from memory.
+	// Rotations counts the pending rotations without reading the disk.
 	Rotations(p machine.Policy) Rotations
-	// Certificates counts the certificates of machines that use mutual TLS, from
-	// memory. within holds the upper bounds of the buckets, in ascending order.
+	// Certificates returns a histogram of the remaining lifetimes of machine certificates, without reading the
+	// disk. The "within" argument lists the upper bounds of the buckets, in ascending order.
 	Certificates(now time.Time, within []time.Duration) Certificates
 }
 
-// Certificates counts the machines that use mutual TLS, by how long their latest
-// certificate is still valid. An expired one counts as 0.
+// Certificates is a histogram of remaining certificate lifetimes. It covers the latest certificate of each
+// machine that uses mutual TLS. An expired certificate has a remaining lifetime of 0.
 type Certificates struct {
 	Machines int
 	Left     time.Duration // how long the certificates are still valid, summed over all machines
 	Within   []uint64      // for each bound, how many certificates have at most this much time left
 }
 
-// Rotations counts machines whose credential rotation is pending.
+// Rotations holds the numbers of machines whose credential rotation is pending.
 type Rotations struct {
 	Requested int // machines that were asked to rotate and have not done so yet
 	Staged    int // machines whose next generation is staged, but was never used
@@ -187,7 +185,7 @@ type Change struct {
 	Rename   *string
 	Label    *LabelChange
 	Ask      *machine.Wish
-	Transfer *string // name of the new owner; the error is ErrNoPerson or ErrLocked if this person cannot own a machine
+	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete   bool
 	// KeepOrders is for Transfer. If it is true, the new owner keeps the waiting orders of the
 	// machine. Otherwise, they are cancelled.
@@ -222,8 +220,8 @@ type Person struct {
 	Name      string
 	Role      string
 	CreatedAt time.Time
-	LastLogin time.Time // zero: never
-	LockedAt  time.Time // zero: not locked
+	LastLogin time.Time // zero if the person has never logged in
+	LockedAt  time.Time // zero unless the person is locked
 	LockedBy  string
 }
 
@@ -275,13 +273,12 @@ type Token struct {
 	LastUsed  time.Time
 }
 
-// Material is the part of a store that serves the rotation of the material that all
-// machines hold. It contains everything that a rotation engine needs.
+// Material is the part of a store that handles material rotations. It provides everything that a rotation
+// engine needs.
 type Material interface {
 	rotation.Store
-	// Material judges the credential of a machine that fetches material, by the current row. A
-	// standing other than Current or Next is a refusal. The first use of the next generation makes
-	// it the current one.
+	// Material authenticates a machine that fetches material, using the machine's current row. A standing other
+	// than Current or Next is a refusal. The first use of the next generation makes it the current one.
 	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error)
 	// MachineUsed and CallerUsed count one use of the retiring version of a kind of material.
 	// MachineUsed is for a machine that proved its identity, and CallerUsed for a caller that
@@ -290,14 +287,14 @@ type Material interface {
 	CallerUsed(kind, path string, now time.Time)
 }
 
-// Principals is the part of a store that is about sessions, invitations and tokens.
+// Principals is the part of a store that handles sessions, invitations and tokens.
 type Principals interface {
 	// MayLogin returns the owner of the key, or else the person whom the invitation is for. The
 	// error is ErrRefused if neither is known. MayLogin only reads, so that strangers do not keep
 	// the writer busy.
 	MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error)
-	// Login opens a session. It returns an *OthersKeyError if the key belongs to another person than
-	// the invited one.
+	// Login opens a session. It returns an *OthersKeyError if the key belongs to someone other than the invited
+	// person.
 	Login(ctx context.Context, l Login) (Person, error)
 	Logout(ctx context.Context, session secret.Digest, now time.Time) error
 	// Principal returns the owner of the session or token with this digest. The error is
@@ -305,13 +302,12 @@ type Principals interface {
 	Principal(ctx context.Context, d secret.Digest, now time.Time) (Principal, error)
 	Invite(ctx context.Context, i Invitation) error
 	CreateToken(ctx context.Context, t Token, d secret.Digest, by machine.By) error
-	// DeleteToken deletes a token of the person who makes the request. An owner can
-	// delete any token.
+	// DeleteToken deletes one of the caller's tokens. An owner can delete any token.
 	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) error
 	Tokens(ctx context.Context) ([]Token, error)
 }
 
-// AuditFilter selects audit entries. A field that is zero restricts nothing.
+// AuditFilter selects audit entries. Fields with zero values are ignored.
 type AuditFilter struct {
 	After   uint64
 	Since   time.Time
@@ -333,8 +329,8 @@ type AuditPrune struct {
 
 // Auditor is the audit log.
 type Auditor interface {
-	// PruneAudit records the removal in the log and returns the number of removed
-	// entries. The log then begins with the entry after them.
+	// PruneAudit removes the oldest entries, records the removal in the log, and returns how many entries it
+	// removed.
 	PruneAudit(ctx context.Context, p AuditPrune) (removed uint64, err error)
 	Audit(ctx context.Context, f AuditFilter) (wire.Audit, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
@@ -359,7 +355,7 @@ type Maintenance interface {
 	Verify(ctx context.Context) ([]string, error)
 	// Backup writes one consistent copy.
 	Backup(ctx context.Context, w io.Writer) error
-	// Flush writes the values that so far are only in memory.
+	// Flush writes the values that are buffered in memory.
 	Flush(ctx context.Context) error
 	Close() error
 }
@@ -379,19 +375,19 @@ type Store interface {
 	Maintenance
 }
 
-// Backup is a backup that was opened to restore it.
+// Backup is a store opened from a backup file during a restore.
 type Backup interface {
 	Store
 	// BackupAt returns when the backup was made, or zero if the file does not contain the
 	// time.
 	BackupAt() (time.Time, error)
-	// Unmark turns the backup into a store that a plane can use. It voids every session, invitation,
-	// enrollment and order, because each was possibly used or ended after the backup. It records the
-	// restore in the audit log.
+	// Unmark turns the backup into a store that a plane can use. It voids every session, invitation, enrollment
+	// and order, because each may have been used or ended since the backup. It records the restore in the audit
+	// log.
 	Unmark(ctx context.Context, actor string, now time.Time) (Voided, error)
 }
 
-// Voided counts what Unmark voided.
+// Voided reports how many items of each kind Unmark voided.
 type Voided struct {
 	Sessions, Invitations, Enrollments, Orders int
 }

@@ -8,14 +8,12 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Web is the part of a store that is about browser sessions. A link works once and
-// opens a browser session. The API accepts neither a link nor a browser session.
-// Both end with the login session that made the link. They therefore also end when
-// the person is locked or removed, or when the key behind them is removed.
+// Web is the part of a store that handles browser sessions. A link works once and opens a browser session. The
+// API accepts neither a link nor a browser session. Both end with the login session that made the link. They
+// therefore also end when the person is locked or removed, or when the key used for that login is removed.
 type Web interface {
-	// MakeLink stores a link for the person who makes the request, and voids their
-	// previous one. key is the fingerprint of the key that opened the session of
-	// the request.
+	// MakeLink stores a link for the caller and voids the previous link from the same login session. key is the
+	// fingerprint of the key that opened that session.
 	MakeLink(ctx context.Context, by machine.By, key string, link secret.Digest, now, expires time.Time) error
 	// LinkOwner returns the person who owns the link, or ErrNotFound. It does not
 	// use up the link.

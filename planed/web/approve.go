@@ -56,7 +56,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 // look is POST /approve/look.
 func (p *Pages) look(w http.ResponseWriter, r *http.Request, v visitor) { p.review(w, r, v, nil) }
 
-// review shows the waiting machine, and what is wrong with the form that the person has sent.
+// review shows the waiting machine. If the submitted form was invalid, it also shows the error.
 func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong error) {
 	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
 	req, err := p.Store.Look(r.Context(), d, v.by(), p.Now())
@@ -116,7 +116,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	p.show(w, http.StatusOK, done)
 }
 
-// naming reads the name and the labels of an approval.
+// naming reads the machine's name and labels from the approval form.
 func naming(r *http.Request) (name string, labels map[string]string, err error) {
 	if name = strings.TrimSpace(r.PostFormValue("name")); name != "" {
 		if err := machine.CheckName(name); err != nil {
@@ -134,7 +134,7 @@ func naming(r *http.Request) (name string, labels map[string]string, err error) 
 	return name, labels, machine.CheckLabels(labels)
 }
 
-// nameIsTaken reports whether another machine has the name of this one.
+// nameIsTaken reports whether another machine has the same name.
 func (p *Pages) nameIsTaken(r *http.Request, row *machine.Row) bool {
 	found, _ := p.Store.FindMachines(r.Context(), p.selection(store.Selection{Name: row.Name}), wire.MachinePlace{}, 2)
 	return row.Name != "" && len(found) > 1

@@ -16,9 +16,9 @@ type shownEntry struct {
 	Machine, Name string
 }
 
-// auditList is the data of the page Audit.
+// auditList is the data for the Audit page.
 type auditList struct {
-	Entries []shownEntry // the latest first
+	Entries []shownEntry // newest first
 	Next    string       // link to older entries
 }
 

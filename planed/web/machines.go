@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// state is a choice in the filter of the list of machines.
+// state is an option in the state filter on the Machines page.
 type state struct {
 	Key, Title string
 	selection  store.Selection
@@ -43,13 +43,13 @@ func stateOf(m wire.Machine) string {
 	return m.Readiness.State
 }
 
-// selection adds the values that decide presence.
+// selection adds the policy and the current time to sel, so that the store can compute presence.
 func (p *Pages) selection(sel store.Selection) store.Selection {
 	sel.Policy, sel.Now = p.Policy, p.Now()
 	return sel
 }
 
-// find returns at most limit machines. If there are more, next is the place of the last returned one.
+// find returns at most limit machines. If there are more, next is the cursor for the following page.
 func (p *Pages) find(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (all []wire.Machine, next string, err error) {
 	places, err := p.Store.FindMachines(ctx, p.selection(sel), after, limit+1)
 	if err != nil {
@@ -70,7 +70,7 @@ func (p *Pages) read(ctx context.Context, sel store.Selection, places []wire.Mac
 	return all, err
 }
 
-// machineList is the data of the page Machines.
+// machineList is the data for the Machines page.
 type machineList struct {
 	Name, Labels, Owner, State string // the filter
 	States                     []state

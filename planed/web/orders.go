@@ -17,7 +17,7 @@ type shownOrder struct {
 	Failed bool
 }
 
-// orderList is the data of the page Orders.
+// orderList is the data for the Orders page.
 type orderList struct {
 	Machine string // the filter
 	Failed  bool
@@ -50,7 +50,7 @@ func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v visitor) 
 	return shown, next, err
 }
 
-// machineName returns the name of a machine, even a deleted one, or else its ID.
+// machineName returns a machine's name, even if the machine was deleted. It falls back to the ID.
 func (p *Pages) machineName(ctx context.Context, id string) string {
 	m, err := p.Store.Machine(ctx, id)
 	if gone, ok := errors.AsType[*store.GoneError](err); ok {

@@ -15,17 +15,17 @@ import (
 
 const (
 	cardRows  = 8  // machines or orders on one card
-	maxGroups = 24 // cards for the values of a label
+	maxGroups = 24 // group cards, one per label value
 	maxKeys   = 20 // labels that the page offers for grouping
 )
 
-// overviewPage is the data of the page Overview.
+// overviewPage is the data for the Overview page.
 type overviewPage struct {
 	store.Counts
 	Attention  []card
 	Stragglers map[string][]wire.Machine // by the kind of material
 	Failed     []shownOrder
-	By         string   // the label that forms the groups
+	By         string   // the label key to group by
 	Keys       []string // the labels in use
 	Groups     []card
 }
@@ -43,7 +43,7 @@ func (p *Pages) card(ctx context.Context, title string, count int, sel store.Sel
 	return c, err
 }
 
-// overview is GET /. The query parameter "by" names the label for the groups.
+// overview is GET /. The query parameter "by" names the label to group by.
 func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	ctx, out := r.Context(), &overviewPage{By: r.FormValue("by")}
 	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
@@ -73,8 +73,8 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	return out, err
 }
 
-// failedWithin is the age up to which a failed order needs attention. It is a day more than the default
-// expiry, so that the page shows expired orders too.
+// failedWithin is how far back the overview looks for failed orders. It is a day more than the default expiry,
+// so that the page shows expired orders too.
 const failedWithin = 8 * 24 * time.Hour
 
 func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ error) {
@@ -92,7 +92,7 @@ func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ 
 	return cards, nil
 }
 
-// stragglers returns the first machines that each running rotation waits for.
+// stragglers returns the first few machines that each running rotation waits for.
 func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, error) {
 	all := map[string][]wire.Machine{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
@@ -121,7 +121,7 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 	return all, nil
 }
 
-// groups returns a card for each of the first values of a label, and one for all other machines.
+// groups returns one card per label value, up to maxGroups, and one more for all other machines.
 func (p *Pages) groups(ctx context.Context, census store.Census, key string) (cards []card, _ error) {
 	add := func(title, selector string, count int) error {
 		labels, err := wire.ParseSelector(selector)

@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// personList is the data of the page Persons. The page must not show the names of tokens, which only
-// owners see.
+// personList is the data for the Persons page. The page must not show the names of tokens, which only owners
+// see.
 type personList struct {
 	Persons []store.PersonInfo
 	Invited []store.Invited

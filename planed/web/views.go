@@ -16,7 +16,7 @@ const (
 	viewTimeout = 20 * time.Second
 )
 
-// functions are for the templates.
+// functions are the helpers that templates can call.
 var functions = template.FuncMap{
 	"line":  printable.Line,
 	"size":  printable.Size,
@@ -47,8 +47,8 @@ func badAddress(part string) error {
 	return &refusal{http.StatusBadRequest, "The address of this page does not contain a valid " + part + "."}
 }
 
-// view returns the handler of a page that only reads. name is its title and its template in views.html.
-// read returns the data for the template. It can return data together with a *refusal.
+// view returns the handler for a read-only page. The name serves as both the page title and the template name
+// in views.html. The read function supplies the template's data, and may return data along with a *refusal.
 func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.visitor(r)
@@ -73,7 +73,7 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 	}
 }
 
-// nextPage returns the query of the request with one changed parameter.
+// nextPage returns the request's query string with key set to value.
 func nextPage(r *http.Request, key, value string) string {
 	q := r.URL.Query()
 	q.Set(key, value)

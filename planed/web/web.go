@@ -5,20 +5,18 @@
 //
 // # Signing in
 //
-// A person with a login session runs fleet web, which creates a link that works once
-// and for two minutes. Opening the link does not use it up, because mail scanners and
-// previews open links too. It shows a page with the name of the person and a button.
-// The button always creates a new session and ignores the session cookie that the
-// browser sends, so an attacker cannot prepare a session. The session is a cookie that
-// scripts, requests from other sites and other hosts cannot use (__Host-, HttpOnly,
-// SameSite=Strict). The store has only its digest, and the API does not accept it.
+// A person with a login session runs fleet web, which creates a link that works once and expires after two
+// minutes. Opening the link does not use it up, because mail scanners and previews open links too. The link
+// leads to a page with the name of the person and a button. The button always creates a new session and ignores
+// the session cookie that the browser sends, so an attacker cannot plant a session. The session cookie is not
+// available to scripts, cross-site requests or other hosts (__Host-, HttpOnly, SameSite=Strict). The store has
+// only its digest, and the API does not accept browser sessions.
 //
 // # Other sites
 //
-//   - A form needs a token that is bound to the cookie of the browser by a key of
-//     this process. If the browser reports the origin of the form, it must be this
-//     plane. This also applies to signing in, so nobody can be signed in as another
-//     person without pressing the button with that name.
+//   - A form needs a token that is an HMAC of the browser's cookie under a per-process key. If the browser
+//     reports the origin of the form, that origin must be this plane. This also applies to signing in, so
+//     nobody can be signed in as another person without pressing the button with that name.
 //   - No page can be shown in a frame, and forms can only be sent to this plane.
 //   - Redirects lead to fixed paths that no request can change.
 //   - Everything that a machine reports is escaped by html/template, and the
@@ -84,8 +82,8 @@ type Config struct {
 	URLs func() []string
 	Now  func() time.Time
 	Log  hclog.Logger
-	// If RequireTouch is set, the pages refuse approvals and refer to fleet approve, because
-	// they cannot use a security key.
+	// If RequireTouch is set, the pages refuse approvals, because they cannot use a security key. They tell the
+	// person to run fleet approve instead.
 	RequireTouch bool
 	// Deciding is called before each approval or denial. If the person has made too many changes, it
 	// returns how long they must wait. If Deciding is nil, there is no limit.
@@ -109,7 +107,7 @@ const (
 // Pages are the web pages.
 type Pages struct {
 	Config
-	key     [32]byte // key of the form tokens
+	key     [32]byte // HMAC key for the form tokens
 	pages   *template.Template
 	style   []byte
 	running atomic.Int64
@@ -121,14 +119,14 @@ func New(c Config) *Pages {
 	rand.Read(p.key[:])
 	var err error
 	if p.style, err = files.ReadFile("style.css"); err != nil {
-		panic(err) // cannot happen, because the template is embedded
+		panic(err) // cannot happen, because the stylesheet is embedded
 	}
 	return p
 }
 
-// Handlers returns the pages by pattern of http.ServeMux. Before the caller runs the handler of a
-// form, it must limit the size of the form and read all of it. Otherwise, slow senders would use up
-// the limit on running requests.
+// Handlers returns the page handlers, keyed by http.ServeMux pattern. The caller must read the whole request
+// body, with a size limit, before it runs a handler. Otherwise, slow senders could exhaust the concurrency
+// limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET " + wire.PathApprovePage: p.bound(p.start),
@@ -191,8 +189,8 @@ type page struct {
 	Report       wire.EnrollReport
 	Expires      string
 	Touch        bool
-	Machine      string // the ID of the machine that was approved
-	Name, Labels string // the values in the form for an approval
+	Machine      string // after an approval, the ID of the admitted machine
+	Name, Labels string // the values entered in the approval form
 	View         string // the template in views.html that shows Data
 	Data         any
 }
@@ -230,7 +228,7 @@ func (p *Pages) visitor(r *http.Request) (visitor, bool) {
 	return visitor{who, d}, err == nil
 }
 
-// token returns the form token that belongs to the value of a cookie.
+// token derives a form token from a cookie value.
 func (p *Pages) token(kind string, value []byte) string {
 	h := hmac.New(sha256.New, p.key[:])
 	h.Write([]byte(kind))
@@ -294,7 +292,7 @@ func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	p.show(w, http.StatusOK, page{Title: "Sign in", Form: "sign-in", Link: link, Owner: owner, Token: p.token("sign-in", []byte(value))})
 }
 
-// linkForm is how long the button on the page of a sign-in link works.
+// linkForm is how long the button on the sign-in page works.
 const linkForm = 5 * time.Minute
 
 func (p *Pages) deadLink(w http.ResponseWriter) {

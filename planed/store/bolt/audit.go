@@ -45,8 +45,8 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	return a, nil
 }
 
-// scanAudit reads up to auditScan entries, and adds those that the filter selects to a. It returns the
-// number of the next entry.
+// scanAudit reads up to auditScan entries and appends the matching ones to a.Entries. It returns the sequence
+// number at which to continue.
 func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next uint64, err error) {
 	who := "machine:" + f.Machine
 	next = a.Head.Seq + 1 // if there are no further entries

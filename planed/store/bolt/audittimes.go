@@ -10,13 +10,13 @@ import (
 // auditSpan is how many consecutive audit entries share one time in auditTimes.
 const auditSpan = 1024
 
-// auditTimes lets a search by time skip the old parts of the audit log. A binary search would miss
-// entries, because times do not always ascend: a clock can be set back, and a restore repeats
-// changes with their old times.
+// auditTimes lets a search by time skip the old parts of the audit log. A binary search would miss entries,
+// because times do not always ascend: a clock can be set back, and a restore replays changes with their
+// original times.
 //
-// No entry of a span is later than the time of the span. Open notes every entry while it surveys the
-// file, and the writer notes each new entry before the commit. After a failed commit, a time can be
-// too late, which only makes a search read this span.
+// For each span, auditTimes keeps an upper bound on the times of its entries. Open notes every entry while it
+// surveys the file, and the writer notes each new entry before the commit. A failed commit can leave a bound
+// too high, which only makes a search read that span needlessly.
 type auditTimes struct {
 	mu     sync.Mutex
 	latest map[uint64]time.Time // by sequence number divided by auditSpan
@@ -33,8 +33,8 @@ func (a *auditTimes) note(seq uint64, at time.Time) {
 	}
 }
 
-// noteRecord is for survey.record. It reads only the start of an entry. The order of the fields
-// never changes, because the hash of the entry covers it.
+// noteRecord is the callback for survey.record. It parses only the start of an audit entry. This is safe
+// because the entry's hash depends on the field order, so that order never changes.
 func (a *auditTimes) noteRecord(bucket string, value []byte) {
 	if bucket != string(bucketAudit) {
 		return
@@ -47,7 +47,7 @@ func (a *auditTimes) noteRecord(bucket string, value []byte) {
 	}
 }
 
-// skip returns seq, or a higher number if all entries in between are older than since.
+// skip advances seq past any spans that contain only entries from before the given time.
 func (a *auditTimes) skip(seq uint64, since time.Time) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()

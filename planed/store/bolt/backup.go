@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// metaBackup is the time of a backup. Only backup files have it.
+// metaBackup is the key that holds the time of a backup. Only backup files have this key.
 var metaBackup = []byte("backup")
 
 // BackupError is the error for opening a backup file as the store of a plane. In
@@ -27,10 +27,10 @@ type BackupError struct {
 }
 
 func (e *BackupError) Error() string {
-	return fmt.Sprintf("%s is a backup of %s; use planed restore to turn it into a store", e.Path, e.At.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, e.At.UTC().Format(time.RFC3339))
 }
 
-// MarkBackup marks a copy that Backup wrote as a backup.
+// MarkBackup marks a file written by Store.Backup, so that a plane refuses to use it without a restore.
 func MarkBackup(path string, at time.Time) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
@@ -65,8 +65,7 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 	if err != nil {
 		return store.Voided{}, err
 	}
-	// Each unfinished order was possibly run or cancelled after the backup, so none of them is
-	// handed out any more.
+	// End all unfinished orders, because they may have been run or cancelled since the backup.
 	orders, err := s.endMany(ctx, func(order.Entry) bool { return true },
 		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
 	if err != nil {

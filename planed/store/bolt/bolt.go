@@ -21,13 +21,12 @@ import (
 	"fleet.example/fleet/planed/store/index"
 )
 
-// format is the version of the file that this package writes. It must be raised for every new field
-// that an older planed would lose or ignore. Format 2 added locked persons, 3 the rotation of
-// material and mutual TLS, and 4 signed material. Files of all formats from 1 on can be opened, and
-// opening them upgrades them to this format.
+// format is the version of the file format that this package writes. It must be raised for every new field that
+// an older planed would lose or ignore. Format 2 added locked persons, 3 the rotation of material and mutual
+// TLS, and 4 signed material. Open upgrades files in any older format.
 const format = 4
 
-// formatPruned is the version of a file from which audit entries were removed.
+// formatPruned is the format version of a file from which audit entries were removed.
 const formatPruned = 5
 
 var (
@@ -46,32 +45,31 @@ var (
 	bucketGuess        = []byte("guess")        // person → guessRecord
 	bucketRemovedKey   = []byte("removed_key")  // fingerprint → removedKeyRecord
 	bucketRotation     = []byte("rotation")     // kind of material → rotationRecord
-	bucketUses         = []byte("uses")         // kind of material, and page number or API path → how often the retiring version was used
+	bucketUses         = []byte("uses")         // material kind + page number or API path → uses of the retiring version
 
 	buckets = [][]byte{bucketMeta, bucketMachine, bucketSeen, bucketInstallation, bucketPerson, bucketKey,
 		bucketSession, bucketInvitation, bucketToken, bucketAudit, bucketEnrollment, bucketEnrolled, bucketGuess, bucketRemovedKey, bucketRotation, bucketUses,
 		bucketOrder, bucketOrderID, bucketOpenOrder, bucketSealed, bucketLog, bucketLogText}
 
 	metaFormat = []byte("format")
-	metaAlive  = []byte("alive") // when the store last worked
+	metaAlive  = []byte("alive") // when the plane was last known to be running
 )
 
 // Options are the options of Open. The zero value is for a running plane.
 type Options struct {
 	Create bool // create the file if it does not exist
-	// Offline opens the store for maintenance while the plane is stopped. The store
-	// then writes no times. The recorded end of the last run must not change,
-	// because otherwise machines would look absent after the outage.
+	// Offline opens the store for maintenance while the plane is stopped. The store then leaves the recorded
+	// time of the plane's shutdown unchanged. Otherwise, machines would look absent after the outage.
 	Offline    bool
 	FlushEvery time.Duration // 0 means 5 s
 	// TombstonesFor is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
 	TombstonesFor time.Duration
 	Now           func() time.Time // nil means time.Now; several goroutines call it
-	// Backup allows opening a backup file, in order to restore it.
+	// Backup lets Open accept a backup file. A restore sets this option.
 	Backup bool
-	// Unloaded keeps the machines out of memory. It is for checking, copying and restoring a store
-	// of any size. The methods that answer machines, and those of store.Lists, then know no machine.
+	// Unloaded skips loading the machines into memory, so that a store of any size can be verified, copied or
+	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
 	Unloaded bool
 }
 
@@ -91,7 +89,7 @@ type Store struct {
 	people  people
 	waiting waiting
 	orders  orders
-	uses    [3]uses // one for each kind of material, in the order of the variable kinds
+	uses    [3]uses // one per kind of material, indexed like the kinds slice
 	planes  replicas
 
 	// Only the writer uses these fields.
@@ -116,7 +114,7 @@ type Store struct {
 	auditChanged chan struct{}
 
 	living, tombstones atomic.Int64
-	entries, logged    atomic.Int64 // number of the audit entries, and their size in bytes
+	entries, logged    atomic.Int64 // number of audit entries, and their total size in bytes
 	status             struct {
 		sync.Mutex
 		writeError string
@@ -231,7 +229,7 @@ func (s *Store) hasBuckets(names ...[]byte) (all bool) {
 	return all
 }
 
-// load fills memory from the file.
+// load builds the in-memory state from the file.
 func (s *Store) load() error {
 	return s.db.View(func(t *bbolt.Tx) error {
 		if v := t.Bucket(bucketMeta).Get(metaAlive); len(v) == 8 {
@@ -279,10 +277,9 @@ func (s *Store) loadMachines(t *bbolt.Tx) error {
 			pages = append(pages, &page{})
 			pages[n].decode(t.Bucket(bucketSeen).Get(pageKey(n)))
 		}
-		// The times of checks are flushed every few seconds, so a crash can lose the first check of
-		// a machine. If a machine has used its credential but has no time of a check, use the later
-		// of two times: when the credential was issued, and when the previous run last recorded
-		// that it worked.
+		// Check times are flushed only every few seconds, so a crash can lose a machine's first check. If the
+		// machine has used its credential but no check is recorded, use the later of two times: when the
+		// credential was issued, and when the plane was last known to be running.
 		if r.Credential.Proven {
 			pages[slot/perPage].at[slot%perPage].CompareAndSwap(0, max(r.IssuedAt.UnixMicro(), s.epochs.now.Alive.UnixMicro()))
 		}
@@ -295,7 +292,7 @@ func (s *Store) loadMachines(t *bbolt.Tx) error {
 	for slot := range s.next {
 		if !used.has(slot) {
 			s.free = append(s.free, slot)
-			pages[slot/perPage].at[slot%perPage].Store(0) // the slot can still have the time of its previous row
+			pages[slot/perPage].at[slot%perPage].Store(0) // the slot may still hold a time from its previous row
 		}
 	}
 	s.pages.Store(&pages)
@@ -330,8 +327,7 @@ func (s *Store) grow(next uint32) {
 	s.pages.Store(&pages)
 }
 
-// Epoch returns when the store was opened, and the last time at which the previous
-// run is known to have worked.
+// Epoch returns when the store was opened, and when the previous process was last known to be running.
 func (s *Store) Epoch() machine.Epoch {
 	s.epochs.Lock()
 	defer s.epochs.Unlock()
@@ -354,7 +350,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			s.Epoch()    // this call notices if the clock jumped
+			s.Epoch()    // detects clock jumps
 			s.Flush(ctx) // ignore the error: Stats shows it, and the next tick writes the same pages again
 		case <-prune.C:
 			now := s.opts.Now()
@@ -364,11 +360,10 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	}
 }
 
-// aliveEvery is how often an idle plane records that it works.
+// aliveEvery is how often an idle plane records that it is still running.
 const aliveEvery = 30 * time.Second
 
-// Flush writes the times of plain checks, and the time at which the store last
-// worked.
+// Flush writes the times of plain checks, and records that the plane is still running.
 func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil

@@ -67,7 +67,8 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 		}
 		sealed := t.Bucket(bucketSealed).Get(seqKey(o.Number))
 		if code == "" && sealed == nil {
-			// The plane had ended the order and deleted its text. A report of the machine then reopened it.
+			// The plane had ended the order and deleted its text. A report from the machine then reopened the
+			// order.
 			code = wire.OrderPlaneRestored
 		}
 		if code != "" {
@@ -96,8 +97,8 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 	return s.requeue(t, r.ID)
 }
 
-// barred returns a code that says why the machine must not get the order any more. The code is "" if
-// the machine can get it.
+// barred returns a code that says why the order must be withheld from the machine, or "" if it can be
+// delivered.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	p, ok, err := get[personRecord](t.Tx, bucketPerson, o.Submitter)
 	switch {
@@ -111,16 +112,16 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	return "", nil
 }
 
-// renew records when a machine last said that it has an order.
+// renew records when the machine last confirmed that it still holds the order.
 func (s *Store) renew(number uint64, at time.Time) {
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
 	s.orders.renewed[number] = at
 }
 
-// refund gives back the credit that a machine paid for a request that changed the state of an order.
-// The machine needs no limit on these requests: the state of an order changes only a few times, and
-// the number of orders is limited by the credit of persons.
+// refund returns the credit that a machine paid for a request that changed an order's state. Such requests need
+// no rate limit: each order changes state only a few times, and the submitters' quotas limit the number of
+// orders.
 func (s *Store) refund(req store.MachineRequest) {
 	if req.Gap <= 0 {
 		return

@@ -33,7 +33,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	return nil, &store.DamagedError{Path: path, Problem: fmt.Sprintf("its header is unreadable (%s)", err)}
 }
 
-// closedFile surveys a file that no process has open for writing. Damage is a *store.DamagedError.
+// closedFile surveys a file that no process has open for writing. It reports damage as a *store.DamagedError.
 func (s *survey) closedFile(path string) error {
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would turn the file into a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
@@ -46,7 +46,7 @@ func (s *survey) closedFile(path string) error {
 	return s.fileOf(db)
 }
 
-// fileOf surveys the file of an open database. Damage is a *store.DamagedError.
+// fileOf surveys the file of an open database. It reports damage as a *store.DamagedError.
 func (s *survey) fileOf(db *bbolt.DB) error {
 	f, err := os.Open(db.Path())
 	if err != nil {
@@ -72,7 +72,7 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 	if err != nil || r.FirstEntry == 0 {
 		return r, err
 	}
-	out := bufio.NewWriter(w) // it keeps the first error for Flush
+	out := bufio.NewWriter(w) // Flush reports any write error
 	var at store.Remains
 	err = chains(path, &at, func(entry []byte) {
 		if at.FirstEntry == r.FirstEntry {
@@ -83,8 +83,8 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 	return r, errors.Join(err, out.Flush())
 }
 
-// chains calls f for each audit entry whose hash is right. During the call, r describes the chain
-// that ends with this entry.
+// chains calls f for each audit entry that has a valid hash. During the call, r describes the chain that ends
+// with this entry.
 func chains(path string, r *store.Remains, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := survey{

@@ -15,12 +15,11 @@
 // the file. Every few seconds, the store writes the changed pages together. 100,000
 // machines fill about 230 pages, no matter in which order they check.
 //
-// Lists use an index in memory (package index), and searches of the audit log use auditTimes. Open
-// builds both from the file. The file contains neither, so an older planed can still write it.
+// Lists use an index in memory (package index), and searches of the audit log use auditTimes. Open builds both
+// from the file. The file contains neither, so an older planed can still safely modify the file.
 //
-// The requests of machines that wait for approval are in memory, too. Strangers can send any number
-// of such requests, so the store does not write each one at once. It writes them together with the
-// times of checks.
+// Approval requests are kept in memory, too. Strangers can send any number of them, so the store does not write
+// each one immediately, but flushes them together with the check times.
 //
 // Everything else is durable before it is answered. One goroutine, the writer,
 // collects operations for up to two milliseconds and commits them in one
@@ -29,14 +28,13 @@
 //
 // # Why memory and file agree
 //
-//   - Only the writer changes rows. An operation reads its rows from the
-//     transaction, decides, writes, and leaves a function that updates memory after
-//     the commit. A crash before the commit loses only operations that were not
-//     answered. After a crash, memory is built from the file again. If a commit
-//     fails, both stay as they were.
-//   - Between a commit and the update of memory, a plain check can still be judged by the previous
-//     row. This contradicts no answer, because the committed operation has not been answered yet.
-//     R23 requires that a credential stops working when the deletion is answered.
+//   - Only the writer changes rows. An operation reads its rows from the transaction, decides, writes, and
+//     leaves a function that updates memory after the commit. A crash before the commit loses only operations
+//     that were not answered. After a crash, memory is built from the file again. If a commit fails, memory and
+//     file stay as they were.
+//   - Between a commit and the update of memory, a plain check can still be judged by the previous row. This is
+//     harmless, because the committed operation has not been answered yet. R23 only requires that a deleted
+//     machine's credential stops working by the time the plane confirms the deletion.
 //   - An operation decides before it writes. If it is refused, it has written
 //     nothing and does not affect the others in its transaction. If it fails after
 //     it wrote something, the transaction is rolled back, and the others run again.

@@ -45,14 +45,13 @@ type guessRecord struct {
 	At enroll.Guesses `json:"at"`
 }
 
-// waiting has the requests for approval, and the approvals that no machine has collected yet.
-// Anybody can send a request or a poll, so neither waits for the disk. Flush writes the requests,
-// and a poll uses the disk only if there is an approval to collect. Decisions of people go through
-// the writer.
+// waiting holds the requests for approval, and the approvals that no machine has collected yet. Anybody can
+// send a request or a poll, so neither waits for the disk. Flush writes the requests, and a poll uses the disk
+// only if there is an approval to collect. Approvals and denials go through the writer.
 type waiting struct {
 	mu       sync.Mutex
 	pending  enroll.Table
-	approved map[secret.Digest]time.Time // approvals by the digest of the poll secret, with the time at which they expire
+	approved map[secret.Digest]time.Time // digest of the poll secret → when the approval expires
 	dirty    bool                        // there are requests that Flush has not written yet
 }
 
@@ -69,8 +68,8 @@ func (w *waiting) load(t *bbolt.Tx) error {
 	return each(t, bucketEnrolled, func(k string, r enrolledRecord) error { return putDigest(w.approved, k, r.ExpiresAt) })
 }
 
-// flush replaces the requests in the file, if they have changed. t is the transaction of Flush. some
-// reports whether flush wrote anything.
+// flush rewrites the requests in the file if they have changed, and reports whether it wrote anything. It runs
+// in the transaction of Store.Flush.
 func (w *waiting) flush(t *tx) (some bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -109,8 +108,8 @@ func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) 
 	return nil
 }
 
-// look finds a request, which then stays in the table until it is decided or expires. It returns nil
-// if no machine waits with this code.
+// look returns the request with this code, or nil. From then on, the request cannot be evicted: it stays until
+// it is decided or expires.
 func (w *waiting) look(code secret.Digest, now time.Time) *enroll.Waiting {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -141,9 +140,8 @@ func (w *waiting) decided(t *tx, r *enroll.Waiting, until time.Time) {
 	t.del(bucketEnrollment, []byte(r.Code.Hex()))
 }
 
-// find looks up a code for a person. It counts a wrong code, which changes the
-// store. It therefore returns ErrNoCode as refusal and not as err, because err
-// would roll the transaction back and lose the count.
+// find looks up a code that a person entered, and records a wrong guess in the store. ErrNoCode is returned in
+// the "refusal" result, because returning it in err would roll back the transaction and lose that record.
 func (s *Store) find(t *tx, code secret.Digest, by machine.By, now time.Time) (r *enroll.Waiting, refusal, err error) {
 	if err := t.live(by.Session); err != nil {
 		return nil, nil, err
@@ -248,8 +246,8 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 	})
 }
 
-// polled records a poll. waits means that nobody has decided about the request yet. approved means
-// that there is an approval to collect.
+// polled records a poll. It reports whether the request is still undecided, and whether an approval is ready to
+// collect.
 func (w *waiting) polled(poll secret.Digest, now time.Time) (waits, approved bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -23,9 +23,8 @@ func (r keyRecord) key(fingerprint string) store.Key {
 	return store.Key{Fingerprint: fingerprint, Key: r.Key, AddedAt: r.AddedAt, LastUsed: r.LastUsed, VouchesAt: r.VouchesAt}
 }
 
-// removedKeyRecord remembers a key that was removed from a person, so that an
-// invitation does not bring it back. It is forgotten when somebody adds the key
-// again, or when the person is removed.
+// removedKeyRecord remembers a key that was removed from a person, so that an invitation does not bring it
+// back. The record is deleted when somebody adds the key again, or when the person is removed.
 type removedKeyRecord struct {
 	Person string    `json:"person"`
 	At     time.Time `json:"at"`
@@ -35,7 +34,7 @@ type removedKeyRecord struct {
 // are more, the oldest is forgotten.
 const maxRemovedKeys = 256
 
-// keysOf returns the keys of a person, by fingerprint.
+// keysOf returns the keys of a person, sorted by fingerprint.
 func keysOf(t *bbolt.Tx, person string) ([]store.Key, error) {
 	var keys []store.Key
 	err := each(t, bucketKey, func(k string, r keyRecord) error {
@@ -144,7 +143,7 @@ func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
 	}
 	for _, keep := range c.Keep {
 		if !slices.ContainsFunc(held, func(k store.Key) bool { return k.Fingerprint == keep }) {
-			return nil, &store.NoKeyError{Key: keep} // if the fingerprint is mistyped, the key that should stay would be removed
+			return nil, &store.NoKeyError{Key: keep} // otherwise, a typo would remove the key that was meant to stay
 		}
 	}
 	var gone []string

@@ -13,7 +13,7 @@ import (
 )
 
 func (s *Store) query(sel store.Selection) index.Query {
-	// The writer adds the page of a slot before it adds the machine to the index.
+	// The page always exists, because the writer creates it before it indexes the machine.
 	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheck: func(slot uint32) int64 {
 		return (*s.pages.Load())[slot/perPage].at[slot%perPage].Load()
 	}}
@@ -57,7 +57,7 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 	return nil
 }
 
-// rowsAt reads the rows that exist, in one transaction.
+// rowsAt reads the given machines in one transaction, skipping any that no longer exist.
 func (s *Store) rowsAt(places []wire.MachinePlace) ([]*machine.Row, error) {
 	rows := make([]*machine.Row, 0, len(places))
 	err := s.db.View(func(t *bbolt.Tx) error {

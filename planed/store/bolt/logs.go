@@ -26,8 +26,8 @@ type logRecord struct {
 	Truncated   bool      `json:"truncated,omitempty"`
 }
 
-// expired is also true for an upload far in the future, so that a log stored under a wrong clock is
-// not kept for years.
+// expired reports whether the log is too old to keep. A log dated far in the future is treated as expired too,
+// so that a wrong clock cannot preserve it for years.
 func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Abs() >= wire.LogLife }
 
 // UploadLog implements store.Logs.
@@ -64,8 +64,8 @@ func (s *Store) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUplo
 	})
 }
 
-// uploadInMemory verifies the credential and applies the machine's upload rate limit. open reports
-// whether the credential is accepted and the upload answers the open request.
+// uploadInMemory verifies the credential and applies the machine's upload rate limit. The "open" result reports
+// whether the credential is accepted and the upload answers the pending log request.
 func (s *Store) uploadInMemory(u store.LogUpload) (standing identity.Standing, open bool, err error) {
 	sh, h := s.hot(u.Machine)
 	defer sh.mu.Unlock()
@@ -82,7 +82,7 @@ func (s *Store) uploadInMemory(u store.LogUpload) (standing identity.Standing, o
 	return standing, h.logs != 0 && h.logs == milli(u.Request), nil
 }
 
-// otherLogBytes returns the size of all logs except the log of one machine.
+// otherLogBytes returns the total size of all logs except this machine's.
 func (t *tx) otherLogBytes(id string) uint64 {
 	b := t.Bucket(bucketLogText)
 	return b.Sequence() - min(b.Sequence(), uint64(len(b.Get([]byte(id)))))

@@ -24,8 +24,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (store.Checked, error)
 	}
 	did, err := s.checkRow(ctx, c)
 	if err != nil {
-		// Record the time of the check although the store cannot write. Otherwise
-		// the machine would look absent because of a problem of the plane (R19).
+		// Record the time of the check even though the store cannot write. Otherwise the machine would look
+		// absent because of a fault in the plane (R19).
 		if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
 			s.heard(index, c.At)
 		}
@@ -35,8 +35,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (store.Checked, error)
 	return did, nil
 }
 
-// checkRow passes a check to the writer, because the check can change the row. This is a separate
-// function, because Check would otherwise allocate memory for c, even for a plain check.
+// checkRow passes a check to the writer, because the check can change the row. Keeping it separate from Check
+// stops c from escaping to the heap on plain checks.
 func (s *Store) checkRow(ctx context.Context, c store.Check) (store.Checked, error) {
 	body, err := c.Body()
 	if err != nil {
@@ -70,10 +70,9 @@ func (s *Store) checkRow(ctx context.Context, c store.Check) (store.Checked, err
 	})
 }
 
-// checkInMemory answers the checks that change no row. These are plain checks, and refused
-// checks, which anybody can send. For all other checks, done is false, and the caller must pass
-// them to the writer. The writer judges the credential by the row in the file (R25), and the
-// sequence numbers in the order of its operations.
+// checkInMemory answers the checks that change no row: plain checks and refused ones. For any other check, done
+// is false, and the caller must pass the check to the writer. The writer verifies the credential again, against
+// the row in the file (R25), and compares sequence numbers in the order in which it runs operations.
 func (s *Store) checkInMemory(c *store.Check) (out store.Checked, index uint32, done bool, err error) {
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
@@ -128,8 +127,7 @@ func (s *Store) late(c store.Check) bool {
 	return h != nil && h.sequence.Late(c.Mark.Instance, c.Mark.Seq)
 }
 
-// usedHeld counts a use of the retiring version if the machine still has that version of signed
-// material.
+// usedHeld records a use for each signed material of which the machine still holds a retiring version.
 func (s *Store) usedHeld(index uint32, held machine.Held, c store.Check) {
 	if c.Wanted.URL != 0 && held.URL != c.Wanted.URL && held.URL >= c.Spared.URL {
 		s.uses[1].used(index, c.At)
@@ -243,9 +241,8 @@ func (s *Store) certifyInMemory(c store.Certification) (did store.Certified, ref
 	return did, false, h.pay(price, did.Standing, c.Gap, c.At)
 }
 
-// advance lets a row decide about the credential of its machine, and writes the
-// result. If the row does not exist, advance judges the proof by identity.Nobody,
-// which takes the same time.
+// advance loads a machine's row, calls decide to update its credential, and writes the result. If the row does
+// not exist, advance compares the proof with identity.Nobody, so that the response time is the same.
 func (s *Store) advance(ctx context.Context, id string, at time.Time, by machine.Proof,
 	decide func(*machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
 	type outcome struct {
@@ -413,10 +410,9 @@ func (s *Store) Machine(_ context.Context, id string) (*machine.Row, error) {
 // CountMachines implements store.Machines.
 func (s *Store) CountMachines() int { return int(s.living.Load()) }
 
-// chunk is how many rows EachMachine reads in one transaction. An open read
-// transaction prevents the file from reusing pages, so none is open while rows are
-// sent to a slow client. Many clients can be slow at the same time, and a row can
-// have 64 KB, so the rows of a chunk must fit into little memory.
+// chunk is how many rows EachMachine reads in one transaction. An open read transaction prevents the file from
+// reusing pages, so none is open while rows are sent to a slow client. Many clients can be slow at the same
+// time, and a row can be 64 KB, so chunks must be small.
 const chunk = 64
 
 // EachMachine calls f for every machine that is not deleted.

@@ -39,12 +39,11 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// maxProblems is how many problems Verify describes. It only counts the others.
+// maxProblems is how many problems Verify describes. Further problems are only counted.
 const maxProblems = 100
 
-// Verify reads the whole file. The survey of pages must not run while the file
-// changes, so the writer runs it. Changes wait meanwhile, for seconds with a
-// hundred thousand machines. Plain checks do not wait.
+// Verify reads the whole file. The page survey must not run while the file changes, so the writer runs it. This
+// blocks other changes, for several seconds if there are 100,000 machines. Plain checks do not wait.
 func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	var problems []string
 	more := 0
@@ -58,7 +57,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	var unreadable error
 	err := s.submit(ctx, func(t *tx) error {
 		problems, more = nil, 0
-		// The check of bbolt finds the same faults, but needs far more memory for each page.
+		// bbolt's own consistency check finds the same faults, but needs far more memory for each page.
 		var pages survey
 		if unreadable = pages.fileOf(s.db); unreadable != nil {
 			return nil
@@ -126,7 +125,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 			return nil
 		}
 		if indexes.has(index) {
-			say("machine %s has the index %d, which another machine has too", id, index)
+			say("machine %s shares index %d with another machine", id, index)
 		}
 		indexes.add(index)
 		if r.Credential.Current.IsZero() {

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// rotationRecord is a rotation.State in the file.
+// rotationRecord is the stored form of a rotation.State.
 type rotationRecord struct {
 	Version int64      `json:"version"`
 	Digest  hexDigest  `json:"digest,omitzero"`
@@ -29,7 +29,7 @@ type rotationRecord struct {
 	Signed  signed     `json:"signed,omitzero"`
 }
 
-// signed is a rotation.Signed in the file.
+// signed is the stored form of a rotation.Signed.
 type signed struct {
 	Statement string `json:"statement"`
 	Signature string `json:"signature"`
@@ -97,7 +97,7 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 	return s, nil
 }
 
-// RotationState reads the state of one kind.
+// RotationState returns the rotation state for one kind of material.
 func (s *Store) RotationState(_ context.Context, kind string) (st rotation.State, err error) {
 	err = s.db.View(func(t *bbolt.Tx) error {
 		st, err = decodeRotation(kind, t.Bucket(bucketRotation).Get([]byte(kind)))
@@ -106,8 +106,8 @@ func (s *Store) RotationState(_ context.Context, kind string) (st rotation.State
 	return st, err
 }
 
-// Steer changes the state of one kind. If this makes another version retire, the
-// count of uses starts again at zero.
+// Steer changes the rotation state for one kind of material. If a different version starts to retire as a
+// result, Steer resets the use counts.
 func (s *Store) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
 	return doFor(ctx, s, func(t *tx) (st rotation.State, err error) {
 		if err := t.live(session); err != nil {
@@ -136,8 +136,8 @@ func (s *Store) Steer(ctx context.Context, kind string, session secret.Digest, f
 	})
 }
 
-// Tally counts the machines that are not deleted. It locks one shard at a time, for
-// microseconds.
+// Tally counts how many machines have moved to the target version and how many are behind, ignoring deleted
+// ones. It locks one shard at a time, for microseconds.
 func (s *Store) Tally(kind string, here func(int64) bool, left func(string) bool) (n rotation.Tally) {
 	uses := s.usesOf(kind)
 	for i := range s.shards {
@@ -173,7 +173,7 @@ func (s *Store) Tally(kind string, here func(int64) bool, left func(string) bool
 	return n
 }
 
-// Behind returns the machines that still use another version than the target.
+// Behind returns the IDs of machines that have not moved to the target version.
 func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool, limit int) ([]string, error) {
 	var names []string
 	full := errors.New("enough")
@@ -197,7 +197,7 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 // lost.
 func (s *Store) Since() time.Time { return s.Epoch().Opened }
 
-// Material judges the credential of a machine that fetches material.
+// Material verifies the credential of a machine that fetches material.
 func (s *Store) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error) {
 	// Two cases need no transaction: a wrong credential, which anybody can send, and a current
 	// credential that was used before, because the row does not change.
@@ -229,9 +229,8 @@ func (s *Store) use(t *tx, id string, presented machine.Proof, now time.Time) (*
 	return r, standing, t.append(events...)
 }
 
-// authenticate judges the credential of a machine from memory, and charges the machine for a request
-// that reads something. If done is true, no transaction is needed: the credential was refused, or
-// its use does not change the row.
+// authenticate verifies a machine's credential against the in-memory copy, and charges the machine for a read.
+// If done is true, no transaction is needed: the credential was refused, or its use does not change the row.
 func (s *Store) authenticate(id string, presented machine.Proof, now time.Time, gap time.Duration) (standing identity.Standing, done bool, err error) {
 	sh, h := s.hot(id)
 	defer sh.mu.Unlock()
@@ -253,7 +252,7 @@ type replicas struct {
 	of map[string]rotation.Replica // by kind of material
 }
 
-// Report records what a running plane reports.
+// Report records which versions of a material a running plane accepts.
 func (s *Store) Report(_ context.Context, r rotation.Replica) error {
 	s.planes.mu.Lock()
 	defer s.planes.mu.Unlock()

@@ -96,8 +96,8 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 	return all, next, nil
 }
 
-// pruneOrders ends the orders that expired and those of locked persons, and deletes the records of
-// orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
+// pruneOrders ends waiting orders that have expired or whose submitter is locked. It also deletes the records
+// of orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
 func (s *Store) pruneOrders(ctx context.Context, now time.Time) {
 	s.endMany(ctx, func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) },
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
@@ -123,8 +123,8 @@ func (s *Store) dropOrders(t *tx, now time.Time) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		// This order and all later ones were submitted less than KeptFor ago, so none of them ended
-		// longer ago. A negative age does not show this: it means that the clock was set back.
+		// This order and all later ones are too recent to delete. A negative age proves nothing about later
+		// orders, because it means that the clock was set back.
 		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor {
 			break
 		}
@@ -139,7 +139,7 @@ func (s *Store) dropOrders(t *tx, now time.Time) (int, error) {
 	return len(old), nil
 }
 
-// verifyOrders checks that the records of orders agree.
+// verifyOrders checks that each order is consistent with the ID index and with its machine's queue.
 func verifyOrders(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) error {
 	open := 0
 	err := t.Bucket(bucketOrder).ForEach(func(k, v []byte) error {
@@ -152,14 +152,14 @@ func verifyOrders(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) er
 			return nil
 		}
 		if !bytes.Equal(t.Bucket(bucketOrderID).Get(orderKey(o.Machine, o.ID)), k) {
-			say("the index entry of order %s of machine %s is missing, or belongs to another order", o.ID, o.Machine)
+			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
 		}
 		queued := t.Bucket(bucketOpenOrder).Get(openKey(o.Machine, o.Number)) != nil
 		if queued {
 			open++
 		}
 		if queued == o.Ended() {
-			say("order %s of machine %s is %s, which contradicts the queue of the machine", o.ID, o.Machine, o.State)
+			say("order %s on machine %s is %s, which contradicts the machine's queue", o.ID, o.Machine, o.State)
 		}
 		return nil
 	})

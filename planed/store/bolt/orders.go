@@ -22,17 +22,16 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// An order has up to four records. Only submitOrder, putOrder and dropOrders change them, so that
-// they agree:
+// An order has up to four records. To keep them consistent, only submitOrder, putOrder and dropOrders change
+// them:
 //
 //   - its order.Order, by number
 //   - its number, by machine and ID
 //   - its order.Entry in the queue of its machine, until it has ended
 //   - its encrypted text, until it has ended
 //
-// An older planed that does not know orders can open the file too. It does not cancel the orders of
-// a person who is locked, or of a machine that gets another owner. ClaimOrder therefore checks again
-// whether this has happened.
+// A planed that predates orders can open the file too. It does not cancel orders when it locks a person or
+// transfers a machine, so ClaimOrder checks for both cases again.
 var (
 	bucketOrder     = []byte("order")        // number → order.Order
 	bucketOrderID   = []byte("order_id")     // machine ID and order ID → number
@@ -40,11 +39,10 @@ var (
 	bucketSealed    = []byte("sealed_order") // number → encrypted text
 )
 
-// orders is what the store keeps in memory about the orders of all machines. What a check needs to
-// know about the orders of its machine is in hot.orders.
+// orders is the in-memory state for all orders. The per-machine part that checks need is in hot.orders.
 type orders struct {
 	mu      sync.Mutex
-	renewed map[uint64]time.Time // when the machine last reported about an order that it has
+	renewed map[uint64]time.Time // order number → when the machine last confirmed that it holds the order
 	counts  store.OrderCounts
 	bytes   map[string]int64 // size of the unfinished orders of each submitter
 }
@@ -52,7 +50,7 @@ type orders struct {
 // queued is what a check needs to know about the orders of its machine.
 type queued struct {
 	waiting, claimed uint16
-	announce         bool // the next check announces an order
+	announce         bool // tell the machine at its next check that an order is waiting
 }
 
 func queuedOf(queue []order.Entry) (q queued) {
@@ -98,8 +96,8 @@ func orderOf(t *bbolt.Tx, machine, id string) (*order.Order, error) {
 	return orderAt(t, number)
 }
 
-// eachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it
-// calls f for all machines.
+// eachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
+// the orders of all machines.
 func eachOpen(t *bbolt.Tx, machine string, f func(machine string, e order.Entry) error) error {
 	c := t.Bucket(bucketOpenOrder).Cursor()
 	for k, v := c.Seek([]byte(machine)); k != nil && bytes.HasPrefix(k, []byte(machine)); k, v = c.Next() {
@@ -123,7 +121,7 @@ func queueOf(t *bbolt.Tx, machine string) (queue []order.Entry, err error) {
 	return queue, err
 }
 
-// loadOrders fills memory from the file.
+// loadOrders builds the in-memory order state from the file.
 func (s *Store) loadOrders(t *bbolt.Tx) error {
 	s.orders.renewed, s.orders.bytes = map[uint64]time.Time{}, map[string]int64{}
 	queues := map[string][]order.Entry{}
@@ -153,8 +151,8 @@ func (s *Store) warmOrders(machine string, q queued) {
 	h.orders = q
 }
 
-// requeue updates what memory knows about the queue of a machine, after the transaction is
-// committed. In a transaction, it must be called after the last change to this queue.
+// requeue arranges for the in-memory summary of a machine's queue to be updated after the commit. Call it after
+// the last change to that queue.
 func (s *Store) requeue(t *tx, machine string) error {
 	queue, err := queueOf(t.Tx, machine)
 	if err != nil {
@@ -165,7 +163,7 @@ func (s *Store) requeue(t *tx, machine string) error {
 	return nil
 }
 
-// putOrder writes an order. If the order has ended, it deletes the encrypted text.
+// putOrder writes an order. If the order has ended, putOrder deletes the encrypted text.
 func (s *Store) putOrder(t *tx, o *order.Order) {
 	number, open := seqKey(o.Number), openKey(o.Machine, o.Number)
 	t.put(bucketOrder, number, mustJSON(o))
@@ -315,7 +313,7 @@ func (s *Store) submitOrder(t *tx, o *order.Order, sealed []byte, by machine.By,
 	return s.requeue(t, o.Machine)
 }
 
-// changeOrders applies a change to orders. If it ends them, the caller must call requeue for their
+// changeOrders applies a change to orders. If the change ends them, the caller must call requeue for their
 // machines.
 func (s *Store) changeOrders(t *tx, all []order.Entry, change func(*order.Order) []audit.Event) error {
 	for _, e := range all {
@@ -332,13 +330,13 @@ func (s *Store) changeOrders(t *tx, all []order.Entry, change func(*order.Order)
 	return nil
 }
 
-// endOpen ends those unfinished orders of a machine for which is() returns true, and returns their
-// number. If machine is empty, it looks at the orders of all machines.
+// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended. An empty
+// machine ID selects all machines.
 func (s *Store) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
 	return s.endSome(t, machine, math.MaxInt, is, end)
 }
 
-// endSome is like endOpen, but ends no more orders than the limit "most".
+// endSome is like endOpen, but stops after the given number of orders.
 func (s *Store) endSome(t *tx, machine string, most int, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (n int, err error) {
 	found := map[string][]order.Entry{}
 	full := errors.New("enough")
@@ -400,8 +398,8 @@ func (s *Store) CancelOrder(ctx context.Context, machine, id string, by machine.
 	})
 }
 
-// transferOrders updates the orders of a machine that gets another owner. It cancels the waiting
-// ones, or keeps them for the new owner if ch.KeepOrders is true.
+// transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
+// keeps them for the new owner if ch.KeepOrders is true.
 func (s *Store) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 	if !ch.KeepOrders {
 		_, err := s.endOpen(t, r.ID, func(e order.Entry) bool { return !e.Claimed },

@@ -98,9 +98,9 @@ func (s *Store) ChangePerson(ctx context.Context, c store.PersonChange) (store.P
 		return out, err
 	})
 	if err == nil && (c.Lock || c.Remove) {
-		// The lock or removal is committed, so ClaimOrder hands out none of these orders any more.
-		// If cancelling them is interrupted, the store cancels the rest when the person is unlocked,
-		// or when somebody gets the same name.
+		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
+		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
+		// name is reused.
 		out.Orders, _ = s.endMany(ctx, waitingOf(c.Name), lockedOut(c))
 	}
 	return out, err
@@ -163,8 +163,7 @@ func (c *change) event(action string, detail map[string]string) audit.Event {
 // change is a store.PersonChange that can create its audit events.
 type change store.PersonChange
 
-// guarded returns an error if no owner could log in after a change that locks or
-// removes one person, and removes some keys.
+// guarded returns store.ErrLastOwner if no owner could log in without the given person and keys.
 func (t *tx) guarded(without string, keys ...string) error {
 	keyed := map[string]bool{}
 	err := each(t.Tx, bucketKey, func(k string, r keyRecord) error {
@@ -260,10 +259,9 @@ func (s *Store) lockOthers(t *tx, i store.Invitation) error {
 	return nil
 }
 
-// unlock lets a person log in again. If c.Since is set, it first removes the keys that were
-// added after that time. It also ends the tokens that were created after that time, and all
-// invitations for the person or by the person. If the person was locked, the lock has already
-// ended these.
+// unlock lets a person log in again. If c.Since is set, it first removes the keys that were added after that
+// time. It also ends the tokens that were created after that time, and all invitations for the person or by the
+// person. For a locked person, the lock has already ended all tokens and invitations.
 func (s *Store) unlock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
 	var gone []string
 	if !c.Since.IsZero() {
@@ -391,10 +389,9 @@ func (e *endings) changed() store.PersonChanged {
 	return store.PersonChanged{Sessions: len(e.sessions), Tokens: e.names, Invitations: len(e.invitations)}
 }
 
-// endings finds the sessions of a person. If a key is given, it finds only the sessions of that
-// key. With everything set, it also finds the person's tokens that were created since the given
-// time, and all invitations for or by the person. An attacker with one of the person's sessions
-// may have created them.
+// endings finds the sessions of a person. If a key is given, it finds only the sessions of that key. If
+// "everything" is true, it also finds the person's tokens that were created since the given time, and all
+// invitations for or by the person, since an attacker may have created those with a stolen session.
 func (t *tx) endings(person, key string, everything bool, since time.Time) (*endings, error) {
 	e := &endings{}
 	err := each(t.Tx, bucketSession, func(k string, r sessionRecord) error {

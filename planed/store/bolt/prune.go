@@ -13,15 +13,13 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// The oldest audit entries can be removed. The first transaction removes nothing. It only records
-// the removal in the log itself, together with the hash of the last entry to remove. Further
-// transactions then remove the entries in groups, oldest first, so that no transaction needs much
-// memory. After a crash in between, the log begins with a later entry and contains the record, and
-// the next removal also removes the entries that are left from this one.
+// The oldest audit entries can be removed. The first transaction removes nothing. It only records the removal
+// in the log itself, together with the hash of the last entry to remove. Further transactions then remove the
+// entries in groups, oldest first, so that no transaction needs much memory. A crash partway through leaves a
+// valid log, and the next removal deletes the leftover entries.
 //
-// An older planed does not know that entries can be removed, and would report the
-// log as damaged. The file therefore gets the format formatPruned, which an older
-// planed refuses to open.
+// An older planed does not know that entries can be removed, and would report the log as damaged. The file
+// therefore is marked as formatPruned, which an older planed refuses to open.
 
 // pruneGroup is how many entries one transaction removes.
 const pruneGroup = 2000
@@ -61,7 +59,7 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 	return p.Through.Seq - first + 1, nil
 }
 
-// pruneAudit removes the entries between two numbers, including both.
+// pruneAudit removes the entries with sequence numbers in the range [from, to].
 func (t *tx) pruneAudit(from, to uint64) error {
 	entries := t.Bucket(bucketAudit)
 	last, err := decodeEntry(entries.Get(seqKey(to)))
@@ -77,7 +75,7 @@ func (t *tx) pruneAudit(from, to uint64) error {
 	return t.putLogged()
 }
 
-// firstEntry is the number of the oldest entry. If there is none, it is 1.
+// firstEntry returns the sequence number of the oldest audit entry, or 1 if the log is empty.
 func firstEntry(t *bbolt.Tx) uint64 {
 	if k, _ := t.Bucket(bucketAudit).Cursor().First(); len(k) == 8 {
 		return binary.BigEndian.Uint64(k)

@@ -22,11 +22,10 @@ func (d *hexDigest) UnmarshalText(b []byte) error {
 	return err
 }
 
-// record is a machine's row in the file. A field that a later version adds is
-// lost when this version writes the record, which is why a store of a newer
-// format is refused.
+// record is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why Open
+// refuses a store in a newer format.
 type record struct {
-	Index        uint32            `json:"index"` // index of the time of its last check
+	Index        uint32            `json:"index"` // the machine's slot in Store.pages
 	Owner        string            `json:"owner"`
 	Name         string            `json:"name,omitempty"`
 	NamedBy      string            `json:"named_by,omitempty"`
@@ -108,8 +107,8 @@ func decode(id string, b []byte) (*machine.Row, uint32, error) {
 		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
 		CloneSuspected: rec.Clone, Gate: rec.Gate, Held: rec.Held,
 	}
-	// Old records do not have StagedAt. The secret was staged after IssuedAt, so
-	// this is the closest known time.
+	// Old records do not have StagedAt. The secret was staged after IssuedAt, so IssuedAt is the closest known
+	// time.
 	if r.StagedAt.IsZero() && !r.Credential.Next.IsZero() && rec.DeletedAt.IsZero() {
 		r.StagedAt = r.IssuedAt
 	}

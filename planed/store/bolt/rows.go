@@ -25,20 +25,19 @@ func keyOf(id string) (k key, ok bool) {
 
 func idOf(k key) string { return wire.MachineIDPrefix + string(k[:]) }
 
-// hot holds the parts of a row that a plain check needs. It has about 300 bytes and
-// no pointer, so that a hundred thousand of them cost the garbage collector
-// nothing.
+// hot holds the parts of a row that a plain check needs. It takes about 300 bytes and contains no pointers, so
+// that a hundred thousand of them cost the garbage collector nothing.
 type hot struct {
 	cred     identity.Row
 	body     [16]byte
-	instance [32]byte // name of the run of agentd, padded with zeros
-	logs     int64    // times of the open requests in milliseconds since 1970, 0: none
+	instance [32]byte // instance ID of the agentd run, padded with zeros
+	logs     int64    // time of the open request in Unix milliseconds, or 0; likewise rotate and probe
 	rotate   int64
 	probe    int64
-	staged   int64 // when the next generation was staged, 0: none
+	staged   int64 // when the next generation was staged, or 0
 	behind   int64 // when a superseded secret was last presented
-	barred   int64 // when a secret was last presented although a certificate is required
-	until    int64 // when the latest certificate expires, 0: no mutual TLS
+	barred   int64 // when a secret was last presented in place of a required certificate
+	until    int64 // when the latest certificate expires; 0 without mutual TLS
 	sequence machine.Sequence
 	lines    machine.Lines
 	meter    machine.Meter
@@ -47,7 +46,7 @@ type hot struct {
 	url      int32 // versions of the URL and the trust roots that the machine reported
 	trust    int32
 	logLines int32
-	index    uint32 // position of the time of its last check in Store.pages
+	index    uint32 // the machine's slot in Store.pages
 	said     bool
 	two      bool // the row's CloneSuspected
 	orders   queued
@@ -98,10 +97,10 @@ func (s *Store) shard(k key) *shard {
 	return &s.shards[(uint(k[0])*31+uint(k[1])*7+uint(k[2]))%shards]
 }
 
-// hot locks the shard of a machine and returns it. The caller must unlock it. The second result is
-// the row of the machine in this shard, or nil if there is none.
+// hot returns a machine's shard and its in-memory row, which is nil for an unknown machine. The shard is
+// returned locked, and the caller must unlock it.
 func (s *Store) hot(id string) (*shard, *hot) {
-	k, _ := keyOf(id) // no machine has the key of an invalid ID
+	k, _ := keyOf(id) // an invalid ID yields the zero key, which matches no machine
 	sh := s.shard(k)
 	sh.mu.Lock()
 	return sh, sh.find(k)
@@ -232,7 +231,7 @@ func (s *Store) cool(id string) {
 	}
 }
 
-// holds is the version of a kind of material that the machine last presented.
+// holds returns the version of the given material that the machine last presented.
 func (h *hot) holds(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
@@ -264,8 +263,7 @@ func (h *hot) asked() machine.Asked {
 	return a
 }
 
-// perPage is the number of machines whose times of the last check fit on one page
-// of the file, next to its headers.
+// perPage is how many check times fit on one page of the file, leaving room for the headers.
 const perPage = 448
 
 // page holds the times of last checks in microseconds since 1970; 0 means never.
@@ -276,8 +274,8 @@ type page struct {
 
 func (p *page) set(slot uint16, t time.Time) {
 	p.at[slot].Store(t.UnixMicro())
-	// Load before storing. A store at every check would take the cache line away
-	// from the other cores.
+	// Set the flag only if it is clear. Writing it on every check would take the cache line away from the other
+	// cores.
 	if !p.dirty.Load() {
 		p.dirty.Store(true)
 	}
@@ -316,7 +314,7 @@ func (s *Store) lastHeard(index uint32) time.Time {
 	if n := int(index / perPage); n < len(pages) {
 		return pages[n].get(uint16(index % perPage))
 	}
-	return time.Time{} // the row is just being created
+	return time.Time{} // the row is still being created
 }
 
 func pageKey(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }

@@ -13,14 +13,14 @@ import (
 const (
 	// headerSize is the size of a page header, of an element and of a bucket header, in bytes.
 	headerSize = 16
-	metaSize   = 64 // the last 8 bytes are the checksum of the others
+	metaSize   = 64 // the last 8 bytes are a checksum of the preceding bytes
 
 	branchPage    = 0x01
 	leafPage      = 0x02
 	freelistPage  = 0x10
 	bucketElement = 0x01
 
-	longFreelist = 0xffff // with this count, the first word of a free list is the real count
+	longFreelist = 0xffff // marks a free list whose real count is in its first word
 	noFreelist   = ^uint64(0)
 	maxDepth     = 64 // far more than a real tree has
 )
@@ -40,11 +40,11 @@ const (
 type survey struct {
 	file           io.ReaderAt
 	size, pageSize uint64 // in bytes
-	// record gets each readable value, and gap is called in place of unreadable values. Both can be nil.
+	// The survey calls record for each readable value, and gap for each unreadable part. Either can be nil.
 	record func(bucket string, value []byte)
 	gap    func(bucket string)
 
-	problem    string           // the first damage, or ""
+	problem    string           // the first problem found, or ""
 	lostHeader bool             // one of the two meta pages is unreadable, possibly the newer one
 	taken      []bool           // by page number
 	buffers    [maxDepth][]byte // one for each level of the tree
@@ -53,8 +53,8 @@ type survey struct {
 // subtree is the state of a survey in one bucket.
 type subtree struct {
 	name  string // "" for the list of buckets
-	last  []byte // the last key
-	floor []byte // the last key of a branch
+	last  []byte // the most recent leaf key
+	floor []byte // the most recent branch key, a lower bound for the keys that follow
 }
 
 func (s *survey) found(format string, args ...any) {
@@ -208,7 +208,8 @@ func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 	return ok
 }
 
-// bucket reads a bucket. A small bucket has the root page 0, and its only leaf follows its header.
+// bucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
+// the header.
 func (s *survey) bucket(t *subtree, value []byte, depth int) {
 	switch {
 	case len(value) < headerSize || depth >= maxDepth:

@@ -15,19 +15,18 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// uses counts who uses the retiring version of one kind of material. Like the times
-// of the last checks, the counts are in pages that are flushed every few seconds,
-// so counting a use writes nothing to the file. A page is created when it is first
-// needed.
+// uses tracks who still uses the retiring version of one kind of material. Like the times of the last checks,
+// the counts are in pages that are flushed every few seconds, so counting a use writes nothing to the file. A
+// page is created when it is first needed.
 type uses struct {
-	// prefix is the prefix of the keys in the bucket. It is empty for the gate
-	// token, which came first.
+	// prefix is the prefix of the keys in the bucket. It is empty for the gate token, whose keys predate the
+	// other materials.
 	prefix string
-	mu     sync.Mutex // held to create a page; protects the fields callers and dirty
+	mu     sync.Mutex // guards page creation, callers and dirty
 	pages  atomic.Pointer[[]*usePage]
-	// callers are the unknown callers, by path.
+	// callers holds the uses by unidentified callers, keyed by API path.
 	callers map[string]rotation.Caller
-	dirty   bool // the map callers contains changes that were not flushed yet
+	dirty   bool // the callers map has unflushed changes
 }
 
 // usePage holds counts, and times in microseconds since 1970.
@@ -88,7 +87,7 @@ func (u *uses) all() []*usePage {
 	return nil
 }
 
-// page returns the page of an index and creates it if necessary.
+// page returns the page that contains an index, creating the page if necessary.
 func (u *uses) page(index uint32) *usePage {
 	n := int(index / perPage)
 	if all := u.all(); n < len(all) && all[n] != nil {
@@ -120,7 +119,7 @@ func (u *uses) of(index uint32) (g machine.Uses) {
 	return g
 }
 
-// forget resets the counts at an index, which belonged to another machine before.
+// forget resets the counts at an index, so that a new machine can reuse it.
 func (u *uses) forget(index uint32) {
 	all := u.all()
 	if n := int(index / perPage); n < len(all) && all[n] != nil {
@@ -161,7 +160,7 @@ func (s *Store) CallerUsed(kind, path string, now time.Time) {
 	u.callers[path], u.dirty = c, true
 }
 
-// Callers returns the unknown callers, by path.
+// Callers returns the uses by unidentified callers, sorted by API path.
 func (s *Store) Callers(kind string) []rotation.Caller {
 	u := s.usesOf(kind)
 	u.mu.Lock()
@@ -229,10 +228,9 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 	return true, nil
 }
 
-// reset removes all counts, because another version is retiring from now on. A use
-// that is counted between the commit and the update of memory is forgotten too. It
-// either belongs to the previous version, or the machine repeats it with its next
-// check.
+// reset removes all counts, because another version is retiring from now on. A use that is counted between the
+// commit and the update of memory is forgotten too. That is harmless: either the use belongs to the previous
+// version, or the machine repeats it with its next check.
 func (u *uses) reset(t *tx) error {
 	var keys [][]byte
 	err := t.Bucket(bucketUses).ForEach(func(k, _ []byte) error {

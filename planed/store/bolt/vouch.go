@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/planed/vouch"
 )
 
-// live returns an error if the session or token ended after the request was accepted. After a lock,
-// a removal or a logout was answered, the session therefore changes nothing more.
+// live returns an error if the session or token ended after the request was accepted. A session therefore
+// cannot change anything once the plane has confirmed a lock, removal or logout.
 func (t *tx) live(d secret.Digest) error {
 	if d.IsZero() {
 		return nil
@@ -43,9 +43,9 @@ func (t *tx) live(d secret.Digest) error {
 	return nil
 }
 
-// vouched returns an error of package vouch unless a key of the person vouches for a
-// change: the key that signed the request, or else the one that opened the session.
-// A command on the host of the plane has no session and needs no key.
+// vouched checks that one of the person's keys vouches for a change, and otherwise returns an error from
+// package vouch. It checks the key that signed the request or, for an unsigned request, the key that opened the
+// session. Commands run on the plane's host have no session and need no key.
 func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error {
 	if session.IsZero() {
 		return nil
@@ -72,8 +72,8 @@ func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error 
 	return s.Check(p.NeedsTouch, now)
 }
 
-// appendSigned appends the events of a change that a key vouched for. If the request was
-// signed, they name that key.
+// appendSigned appends the events of a change that a key vouched for. If the request was signed, each event
+// records the signing key.
 func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
 	for i := range events {
 		if p.Key != "" {
@@ -88,8 +88,8 @@ func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
 	return t.append(events...)
 }
 
-// vouchedFor is like vouched, for a change to a person. If the plane requires
-// touches, a person who has no security key yet can still add one without a touch.
+// vouchedFor is like vouched, for a change to a person. Even if the plane requires security keys, a person who
+// has none yet can add one by signing with an ordinary key.
 func (t *tx) vouchedFor(c store.PersonChange) error {
 	p := c.By.Proof
 	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Kinds of sessions. The login sessions of fleet have an empty kind.
+// Kinds of sessions. CLI login sessions have an empty kind.
 const (
 	kindLink = "link" // opens a browser session, once
 	kindWeb  = "web"

@@ -26,8 +26,7 @@ const (
 	waitFor = 10 * time.Second
 )
 
-// op is one durable operation. Its function run() must not write anything before it has decided
-// whether to refuse the operation.
+// op is one durable operation. Its run function must decide whether to refuse before it writes anything.
 type op struct {
 	run  func(t *tx) error
 	done chan error
@@ -37,16 +36,16 @@ type op struct {
 type tx struct {
 	*bbolt.Tx
 	wrote bool     // whether the current operation has written
-	err   error    // first error of its writes
+	err   error    // the current operation's first write error
 	after []func() // functions that update the copy in memory after the commit
 	undo  []func() // functions that restore the copy in memory if the commit fails
-	dirty bool     // an operation has written
+	dirty bool     // whether any operation in the transaction has written
 	head  wire.AuditHead
 	times *auditTimes
 	next  uint32   // first unused index
 	free  []uint32 // indexes of dropped tombstones
 
-	entries, logged int64 // number of the audit entries, and their size in bytes
+	entries, logged int64 // number of audit entries, and their total size in bytes
 
 	held map[string]int64 // change in the total size of each submitter's unfinished orders
 }
@@ -69,7 +68,7 @@ func (t *tx) did(err error) error {
 	return t.err
 }
 
-// inMemory registers an update of memory, which runs after the commit and holds mu.
+// inMemory schedules update to run after the commit, with mu held.
 func (t *tx) inMemory(mu sync.Locker, update func()) {
 	t.after = append(t.after, func() {
 		mu.Lock()
@@ -98,8 +97,8 @@ func (t *tx) append(events ...audit.Event) error {
 
 func seqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// do passes an operation to the writer and waits until it is durable or refused. It waits for a
-// limited time. The operation can still run after that.
+// do passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
+// operation may still run later.
 func (s *Store) do(ctx context.Context, run func(t *tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, waitFor)
 	defer cancel()
@@ -125,7 +124,7 @@ func doFor[T any](ctx context.Context, s *Store, run func(t *tx) (T, error)) (re
 	return result, err
 }
 
-// doAs is like do, for a request of a session or token, which must still be valid.
+// doAs is like do, but first checks that the caller's session or token is still valid.
 func (s *Store) doAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
 	return s.do(ctx, func(t *tx) error {
 		if err := t.live(session); err != nil {

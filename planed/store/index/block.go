@@ -10,7 +10,7 @@ import (
 // maxBlock is the maximum number of entries in a block.
 const maxBlock = 128
 
-// block holds neighboring entries. Their names and their terms follow each other in the same order.
+// block holds consecutive entries. Their names and terms are packed into two shared slices, in entry order.
 type block struct {
 	entries []entry
 	names   []byte
@@ -80,7 +80,7 @@ func (b *block) remove(i int) {
 	b.shift(i, nameAt-nameEnd, termsAt-termsEnd)
 }
 
-// shift moves the positions of entry i and of all later entries.
+// shift adjusts the name and term offsets of entry i and all later entries.
 func (b *block) shift(i, names, terms int) {
 	for ; i < len(b.entries); i++ {
 		b.entries[i].nameEnd += int32(names)

@@ -1,17 +1,17 @@
 // Package index finds machines by name, owner, label and state without reading their rows. It is
 // for a store that runs in one process.
 //
-// The index is only in memory. A store builds it from the rows at each start, and calls Put after
-// each commit and before the answer. So a crash, a restore or an older planed cannot leave an index
-// that disagrees with the rows.
+// The index is only in memory. A store builds it from the rows at each start, and calls Put after each commit,
+// before it answers the request. So a crash, a restore or an older planed cannot leave an index that disagrees
+// with the rows.
 //
-// Each machine that is not deleted has exactly one entry. The entries are sorted by name and ID, in
-// blocks that are never empty. A binary search finds a name. A label, an owner, a version and a
-// blocker are terms, and an entry lists the numbers of its terms. A search for a term skips each
-// block that lacks the number. Entries contain no pointers, so the garbage collector skips them.
+// Each machine that is not deleted has exactly one entry. The entries are sorted by name and ID, in blocks that
+// are never empty. A binary search finds a name. Each distinct label, owner, version and blocker gets a number,
+// called a term, and each entry lists its terms. A search for a term skips the blocks that lack it. Entries
+// contain no pointers, so the garbage collector skips them.
 //
-// A search holds the lock for only a few blocks at a time, so it does not delay the writer. Blocks
-// and the numbers of terms can change in between. A search therefore remembers only its place.
+// A search holds the lock for only a few blocks at a time, so it does not delay the writer. Blocks and terms
+// can change while the lock is released, so a search remembers only the last name and ID that it reached.
 //
 // The package must not know files or transactions.
 package index
@@ -80,8 +80,8 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 	}
 }
 
-// seek returns the block and the position behind the last entry that is not after p. The position
-// can be the end of the block.
+// seek returns the block number and position at which the entries after p begin. The position can be the end of
+// the block.
 func (x *Index) seek(p wire.MachinePlace) (n, i int) {
 	if len(x.blocks) == 0 {
 		return 0, 0

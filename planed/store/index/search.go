@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Query is a selection with the facts that decide presence. The index does not contain the times of
-// checks, because a plain check must not wait for its lock.
+// Query is a selection plus the data needed to compute presence. The index does not contain the times of
+// checks, because a plain check must not wait for the index lock.
 type Query struct {
 	store.Selection
 	Epoch machine.Epoch
@@ -20,7 +20,7 @@ type Query struct {
 	LastCheck func(slot uint32) int64
 }
 
-// Positions in presences.
+// Indexes into the presences array.
 const (
 	present = iota
 	absent
@@ -29,7 +29,7 @@ const (
 
 var presences = [...]string{present: wire.Present, absent: wire.Absent, never: wire.Never}
 
-// byState has a value for each state that a machine can have.
+// byState holds one value for each combination of traits and presence.
 type byState[T any] [machine.TraitsLimit][len(presences)]T
 
 // blocksPerLock is how many blocks a search reads before it releases the lock.
@@ -42,12 +42,12 @@ type search struct {
 
 	start      string // all selected names start with this text
 	must, not  []term // valid while the lock is held
-	prepared   bool   // the following fields are set
+	prepared   bool   // whether prepare has set the fields below
 	selected   byState[bool]
 	since, now int64 // a machine whose last check is between these times is present
 }
 
-// run calls s.visit for each selected entry behind the place.
+// run calls s.visit for each selected entry after the given place.
 func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) error {
 	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.CanStartMachineID(s.Prefix) {
 		s.start = s.Prefix
@@ -63,7 +63,7 @@ func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) err
 	return nil
 }
 
-// step searches the next blocks. If more is true, the search continues behind last.
+// step searches the next blocks. If more is true, the next step must resume after the returned place.
 func (x *Index) step(s *search, after wire.MachinePlace) (last wire.MachinePlace, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -142,8 +142,8 @@ func (s *search) selectsTerms(have []term) bool {
 	return containsAll(have, s.must) && !slices.ContainsFunc(s.not, func(t term) bool { return slices.Contains(have, t) })
 }
 
-// prepare decides once which states are selected. A search for a name that no machine has ends
-// without this work.
+// prepare precomputes which states are selected. It runs lazily, so a search for an unknown name skips this
+// work.
 func (s *search) prepare() {
 	s.prepared, s.since, s.now = true, s.Policy.PresentSince(s.Now, s.Epoch).UnixMicro(), s.Now.UnixMicro()
 	for traits := range machine.TraitsLimit {
@@ -179,7 +179,7 @@ func containsAll(have, want []term) bool {
 	return true
 }
 
-// Find implements FindMachines of store.Lists.
+// Find implements store.Lists.FindMachines.
 func (x *Index) Find(ctx context.Context, q Query, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
 	if limit <= 0 {
 		return nil, nil
@@ -191,7 +191,7 @@ func (x *Index) Find(ctx context.Context, q Query, after wire.MachinePlace, limi
 	return found, err
 }
 
-// Census implements the method of store.Lists.
+// Census implements store.Lists.Census.
 func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census, error) {
 	c := store.Census{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
 	groups, rest := map[string]*byState[int]{}, new(byState[int])

@@ -7,10 +7,10 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// term is the number of a key with a value. No entry has the term 0.
+// term is a number that stands for a key-value pair. The value 0 is never assigned.
 type term uint32
 
-// Keys of the terms that are not labels. The key of a label cannot start with reserved.
+// Keys of the terms that are not labels. They cannot collide with label keys, which never start with "@".
 const (
 	reserved   = "@"
 	keyOwner   = reserved + "owner"
@@ -18,8 +18,8 @@ const (
 	keyBlocker = reserved + "blocker"
 )
 
-// dictionary has exactly the terms that some entry uses. It forgets the others, because a machine
-// can report a new version or blocker with every check.
+// dictionary holds the terms that are in use. It drops unused terms, because a machine can report a new version
+// or blocker with every check.
 type dictionary struct {
 	numbers  map[string]map[string]term // by key and value
 	meanings []meaning                  // by term
@@ -31,7 +31,7 @@ type meaning struct {
 	uses       int
 }
 
-// acquireAll appends the terms of a row in ascending order, and counts one use of each.
+// acquireAll appends the terms of a row in ascending order, and increments their reference counts.
 func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
 	terms = append(terms, d.number(keyOwner, r.Owner), d.number(keyVersion, r.Told.Version))
 	for key, value := range r.Labels {
@@ -48,7 +48,7 @@ func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
 	return terms
 }
 
-// number returns a term, and adds it if it is new.
+// number returns the term for a key-value pair, assigning a new one if necessary.
 func (d *dictionary) number(key, value string) term {
 	if t := d.numbers[key][value]; t != 0 {
 		return t
@@ -56,7 +56,7 @@ func (d *dictionary) number(key, value string) term {
 	if d.numbers == nil {
 		d.numbers, d.meanings = map[string]map[string]term{}, make([]meaning, 1)
 	}
-	key, value = strings.Clone(key), strings.Clone(value) // they can be parts of a whole record
+	key, value = strings.Clone(key), strings.Clone(value) // a substring would keep its whole record in memory
 	t := term(len(d.meanings))
 	if last := len(d.free) - 1; last >= 0 {
 		t, d.free = d.free[last], d.free[:last]
@@ -83,7 +83,7 @@ func (d *dictionary) release(terms []term) {
 	}
 }
 
-// Labels implements the method of store.Lists.
+// Labels implements store.Lists.Labels.
 func (x *Index) Labels(prefix string, limit int) []string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -98,7 +98,7 @@ func (x *Index) Labels(prefix string, limit int) []string {
 	return words
 }
 
-// firstKeys returns the lowest keys of m that start with prefix and are not reserved.
+// firstKeys returns, in sorted order, the first keys of m that start with prefix. It skips reserved keys.
 func firstKeys[V any](m map[string]V, prefix string, limit int) (keys []string) {
 	for k := range m {
 		if !strings.HasPrefix(k, prefix) || strings.HasPrefix(k, reserved) || len(keys) == limit && (limit == 0 || k > keys[limit-1]) {
