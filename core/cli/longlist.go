@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/wire"
 )
 
 // tableRows is how many rows of a long table are aligned and printed together.
@@ -41,7 +42,7 @@ func newLongList[T any](c *command.Call, table func([]T) *grid) *longList[T] {
 func (l *longList[T]) add(row *T) (err error) {
 	switch l.count++; {
 	case l.lines:
-		err = l.enc.Encode(row)
+		err = l.addLine(row)
 	case l.json:
 		err = l.addElement(row)
 	default:
@@ -51,6 +52,15 @@ func (l *longList[T]) add(row *T) (err error) {
 		err = l.flush()
 	}
 	return err
+}
+
+func (l *longList[T]) addLine(row any) error {
+	m, ok := row.(*wire.Machine)
+	if !ok {
+		return l.enc.Encode(row)
+	}
+	l.text.Write(append(m.AppendJSON(l.text.AvailableBuffer()), '\n'))
+	return nil
 }
 
 func (l *longList[T]) addElement(row *T) error {

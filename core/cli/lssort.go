@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -42,10 +41,7 @@ func (s *roomSorter) add(m *wire.Machine) error {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", byteSize(sortInFile)).
 			WithHint("select fewer machines, for example with --selector")
 	}
-	b, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
+	b := m.AppendJSON(s.rest.AvailableBuffer())
 	s.rows = append(s.rows, sortedRow{s.view.roomOf(m), start, start + int64(len(b))})
 	if s.rest.Write(b); s.rest.Len() < sortInMemory {
 		return nil

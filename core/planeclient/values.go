@@ -66,6 +66,8 @@ func (v *values) list(open, end byte, element func() error) error {
 	}
 }
 
+var punctuation = [256]bool{'"': true, '\\': true, ',': true, ':': true, '{': true, '}': true, '[': true, ']': true}
+
 // next returns the text up to the comma, colon or bracket behind the next value. The text has at
 // most maxRow bytes, and is valid until the next call.
 func (v *values) next() ([]byte, error) {
@@ -77,6 +79,9 @@ func (v *values) next() ([]byte, error) {
 		}
 		part, _ := v.r.Peek(min(v.r.Buffered(), maxRow-len(v.value)))
 		for i, c := range part {
+			if !punctuation[c] && !escaped {
+				continue
+			}
 			switch {
 			case escaped:
 				escaped = false
@@ -84,7 +89,7 @@ func (v *values) next() ([]byte, error) {
 				quoted = !quoted
 			case quoted:
 				escaped = c == '\\'
-			case depth == 0 && strings.IndexByte(",:]}", c) >= 0:
+			case depth == 0 && c != '{' && c != '[':
 				v.value = append(v.value, part[:i]...)
 				v.r.Discard(i)
 				return v.value, nil

@@ -46,6 +46,14 @@ func (in *input) list(open, end byte, element func() bool) bool {
 	return false
 }
 
+// ordinary has the bytes that stand for themselves in a string.
+var ordinary = func() (is [256]bool) {
+	for c := ' '; c < utf8.RuneSelf; c++ {
+		is[c] = c != '"' && c != '\\'
+	}
+	return is
+}()
+
 // string reads a string. encoding/json decodes strings with escapes or with characters beyond ASCII.
 func (in *input) string() (string, bool) {
 	start, text, plain := in.at, in.text, true
@@ -54,6 +62,7 @@ func (in *input) string() (string, bool) {
 	}
 	for i := in.at; i < len(text); i++ {
 		switch c := text[i]; {
+		case ordinary[c]:
 		case c == '"':
 			if in.at = i + 1; plain {
 				return text[start+1 : i], true
@@ -64,7 +73,7 @@ func (in *input) string() (string, bool) {
 		case c == '\\':
 			plain = false
 			i++
-		case c < ' ' || c >= utf8.RuneSelf:
+		default:
 			plain = false
 		}
 	}

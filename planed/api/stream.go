@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"sync"
 
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/redact"
 )
 
@@ -23,7 +24,9 @@ func (l *list) add(v any) error {
 	if l.row.Reset(); l.size > 0 {
 		l.row.WriteByte(',')
 	}
-	if err := l.enc.Encode(v); err != nil {
+	if m, ok := v.(*wire.Machine); ok {
+		l.row.Write(m.AppendJSON(l.row.AvailableBuffer()))
+	} else if err := l.enc.Encode(v); err != nil {
 		return err
 	}
 	n, err := l.out.Write(bytes.TrimSuffix(l.row.Bytes(), []byte("\n")))

@@ -1,0 +1,148 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strconv"
+)
+
+// AppendJSON appends the bytes that encoding/json writes for m without HTML escapes. It is several
+// times as fast, which decides the speed of long lists. FuzzMachineJSON fails if a field is missing here.
+func (m *Machine) AppendJSON(to []byte) []byte {
+	b := jsonText(to).raw("{")
+	if m.Schema != "" {
+		b = b.str(`"schema":`, m.Schema).raw(",")
+	}
+	b = b.str(`"id":`, m.ID).str(`,"name":`, m.Name).str(`,"owner":`, m.Owner).labels(`,"labels":`, m.Labels)
+	b = b.str(`,"presence":`, m.Presence).time(`,"last_check":`, m.LastCheck)
+	b = b.float(`,"last_check_age_s":`, m.LastCheckAgeS).float(`,"interval_s":`, &m.IntervalS)
+
+	l := &m.Lifecycle
+	b = b.str(`,"lifecycle":{"state":`, l.State).strOrNull(`,"said":`, l.Said).strOrNull(`,"reason":`, l.Reason).time(`,"since":`, l.Since)
+	b = jsonArray(b.str(`},"readiness":{"state":`, m.Readiness.State).raw(`,"blockers":`), m.Readiness.Blockers, jsonText.blocker)
+	b = b.time(`,"at":`, m.Readiness.At).bool(`},"accepting":`, m.Accepting)
+
+	c := &m.Credential
+	b = b.str(`,"credential":{"kind":`, c.Kind).int(`,"generation":`, c.Generation).bool(`,"next_pending":`, c.NextPending)
+	b = b.time(`,"issued_at":`, c.IssuedAt).time(`,"expires_at":`, c.ExpiresAt).time(`,"staged_at":`, c.StagedAt)
+	b = b.time(`,"behind_at":`, c.BehindAt).time(`,"barred_at":`, c.BarredAt).raw(`},"agent":`).agent(&m.Agent)
+
+	b = b.int(`,"orders":{"waiting":`, int64(m.Orders.Waiting)).int(`,"running":`, int64(m.Orders.Running))
+	b = b.raw(`},"requests":`).requests(&m.Requests).bool(`,"clone_suspected":`, m.CloneSuspected)
+	if c := m.Capacity; c != nil {
+		b = b.int(`,"capacity":{"cpus":`, int64(c.CPUs)).float(`,"load":`, &c.Load).int(`,"memory_free_bytes":`, c.MemoryBytes)
+		b = b.int(`,"disk_free_bytes":`, c.DiskBytes).int(`,"sessions":`, int64(c.Sessions)).int(`,"orders":`, int64(c.Orders)).raw("}")
+	}
+	return b.raw("}")
+}
+
+// jsonText is JSON that is being written. A method with the parameter before appends this text
+// unchanged, and then a value.
+type jsonText []byte
+
+func (b jsonText) blocker(x Blocker) jsonText {
+	b = b.str(`{"code":`, x.Code).str(`,"severity":`, x.Severity).str(`,"detail":`, x.Detail).str(`,"remedy":`, x.Remedy)
+	return b.time(`,"since":`, x.Since).raw("}")
+}
+
+func (b jsonText) agent(a *MachineAgent) jsonText {
+	b = b.str(`{"version":`, a.Version).str(`,"os":`, a.OS).str(`,"arch":`, a.Arch).str(`,"scope":`, a.Scope).str(`,"service_manager":`, a.ServiceManager)
+	if a.CheckURL != "" {
+		b = b.str(`,"check_url":`, a.CheckURL)
+	}
+	if len(a.Answers) > 0 {
+		b = jsonArray(b.raw(`,"answers":`), a.Answers, func(b jsonText, s string) jsonText { return b.str("", s) })
+	}
+	if a.Proxy {
+		b = b.raw(`,"proxy":true`)
+	}
+	return b.raw("}")
+}
+
+func (b jsonText) requests(r *MachineRequests) jsonText {
+	b = b.time(`{"logs":`, r.Logs).time(`,"rotate":`, r.Rotate)
+	if r.RotateKind != nil {
+		b = b.str(`,"rotate_kind":`, *r.RotateKind)
+	}
+	if r.Probe != nil {
+		b = b.time(`,"probe":`, r.Probe)
+	}
+	return b.raw("}")
+}
+
+func (b jsonText) labels(before string, labels map[string]string) jsonText {
+	if b = b.raw(before); labels == nil {
+		return b.raw("null")
+	}
+	keys := make([]string, 0, 8)
+	for k := range labels {
+		keys = append(keys, k)
+	}
+	slices.Sort(keys)
+	b, comma := b.raw("{"), ""
+	for _, k := range keys {
+		b, comma = b.str(comma, k).str(":", labels[k]), ","
+	}
+	return b.raw("}")
+}
+
+func jsonArray[T any](b jsonText, all []T, element func(jsonText, T) jsonText) jsonText {
+	if all == nil {
+		return b.raw("null")
+	}
+	b, comma := b.raw("["), ""
+	for _, v := range all {
+		b, comma = element(b.raw(comma), v), ","
+	}
+	return b.raw("]")
+}
+
+func (b jsonText) raw(s string) jsonText               { return append(b, s...) }
+func (b jsonText) bool(before string, v bool) jsonText { return strconv.AppendBool(b.raw(before), v) }
+func (b jsonText) int(before string, v int64) jsonText {
+	return strconv.AppendInt(b.raw(before), v, 10)
+}
+
+func (b jsonText) str(before, s string) jsonText {
+	for i := range len(s) {
+		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			return b.raw(before).unusual(s)
+		}
+	}
+	return append(append(append(b.raw(before), '"'), s...), '"')
+}
+
+func (b jsonText) strOrNull(before string, s *string) jsonText {
+	if s == nil {
+		return b.raw(before).raw("null")
+	}
+	return b.str(before, *s)
+}
+
+func (b jsonText) time(before string, t *Time) jsonText {
+	if t == nil {
+		return b.raw(before).raw("null")
+	}
+	return t.appendJSON(b.raw(before))
+}
+
+func (b jsonText) float(before string, f *float64) jsonText {
+	switch b = b.raw(before); {
+	case f == nil:
+		return b.raw("null")
+	case *f == 0 || *f >= 1e-6 && *f < 1e21: // encoding/json writes no exponent in this range
+		return strconv.AppendFloat(b, *f, 'f', -1, 64)
+	}
+	return b.unusual(*f)
+}
+
+// unusual lets encoding/json write a value. A number that JSON cannot hold becomes null.
+func (b jsonText) unusual(v any) jsonText {
+	out := bytes.NewBuffer(b)
+	enc := json.NewEncoder(out)
+	if enc.SetEscapeHTML(false); enc.Encode(v) != nil {
+		return b.raw("null")
+	}
+	return bytes.TrimSuffix(out.Bytes(), []byte("\n"))
+}
