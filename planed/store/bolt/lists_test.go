@@ -1,6 +1,12 @@
 package bolt
 
 import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,5 +38,33 @@ func TestSearchSkipsOldAuditEntries(t *testing.T) {
 		if got := times.skip(from, storetest.Base); got != want {
 			t.Errorf("from %d: got %d, want %d", from, got, want)
 		}
+	}
+}
+
+func TestVerifyFindsLostPage(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "db")
+	verify := func() string {
+		s, err := Open(path, Options{Create: true, Offline: true, Unloaded: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		return fmt.Sprint(s.Verify(t.Context()))
+	}
+	if got := verify(); got != "[] <nil>" {
+		t.Fatal(got)
+	}
+	file, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pages := survey{file: bytes.NewReader(file), pageSize: uint64(os.Getpagesize())}
+	freeCount := file[u64(pages.newestMeta()[32:])*pages.pageSize+10:]
+	binary.NativeEndian.PutUint16(freeCount, uint16(u16(freeCount)-1))
+	if err := os.WriteFile(path, file, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := verify(); !strings.Contains(got, "is neither used nor free") {
+		t.Error(got)
 	}
 }

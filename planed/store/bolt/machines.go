@@ -310,9 +310,15 @@ func (s *Store) admit(t *tx, a machine.Admission, now time.Time) (out store.Admi
 	}
 	r, events := machine.New(wire.NewMachineID(), a, now)
 	out = store.Admitted{Row: r, Outcome: identity.Made}
+	s.putNew(t, r)
+	return out, t.append(events...)
+}
+
+// putNew writes the row of a new machine.
+func (s *Store) putNew(t *tx, r *machine.Row) {
 	index := t.allocate()
 	t.put(bucketMachine, []byte(r.ID), encode(r, index))
-	t.put(bucketInstallation, inst, []byte(r.ID))
+	t.put(bucketInstallation, []byte(r.Installation.Hex()), []byte(r.ID))
 	t.after = append(t.after, func() {
 		for i := range s.uses {
 			s.uses[i].forget(index)
@@ -320,7 +326,6 @@ func (s *Store) admit(t *tx, a machine.Admission, now time.Time) (out store.Admi
 		s.warm(r, index)
 		s.count(r, 1)
 	})
-	return out, t.append(events...)
 }
 
 // Edit applies a person's change to one row.

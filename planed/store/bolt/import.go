@@ -1,0 +1,23 @@
+package bolt
+
+import (
+	"context"
+
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// Import adds new rows and their audit events in one transaction. It checks no rights. The benchmark
+// of lists uses it, because a million single admissions take too long.
+func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
+	return s.submit(ctx, func(t *tx) error {
+		for _, r := range rows {
+			if t.Bucket(bucketMachine).Get([]byte(r.ID)) != nil {
+				return store.ErrExists
+			}
+			s.putNew(t, r)
+		}
+		return t.append(events...)
+	})
+}
