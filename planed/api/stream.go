@@ -11,13 +11,13 @@ import (
 	"fleet.example/fleet/planed/redact"
 )
 
-// list is an array that is being sent.
+// list is a JSON array that is being streamed to the client.
 type list struct {
 	out  *bufio.Writer
 	row  bytes.Buffer
 	enc  *json.Encoder // writes to row
-	size int           // the bytes of all elements so far
-	next string        // if it is set, the field next follows the array
+	size int           // total size of the elements so far, in bytes
+	next string        // if set, sent as the "next" field after the array
 }
 
 func (l *list) add(v any) error {
@@ -36,13 +36,13 @@ func (l *list) add(v any) error {
 
 var listBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10) }}
 
-// stream sends a document whose last field is an array, so that the array is never in memory as a
-// whole. head is the document with an empty array. each calls add for every element.
+// stream sends a document whose last field is an array, without holding the whole array in memory. head is the
+// document with an empty array. The callback must call add once per element.
 func (a *API) stream(c *call, head any, each func(add func(any) error) error) error {
 	return a.streamList(c, head, func(l *list) error { return each(l.add) })
 }
 
-// streamList is like stream, for a caller that needs the fields of the list.
+// streamList is like stream, but gives the callback access to the list itself.
 func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	start, err := json.Marshal(head)
 	if err != nil {
@@ -59,8 +59,8 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	l := &list{out: out}
 	l.enc = json.NewEncoder(&l.row)
 	if err := fill(l); err != nil {
-		// The HTTP status has possibly been sent already. The plane can then report the error only
-		// by ending the answer early.
+		// The HTTP status may already have been sent. The plane can then report the error only by ending the
+		// answer early.
 		if c.ctx().Err() == nil { // a client may stop reading, as in fleet ls | head
 			a.Log.Warn("cannot send a complete list", "error", redact.Addresses(err.Error()))
 		}
@@ -68,7 +68,7 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	}
 	out.WriteByte(']')
 	if l.next != "" {
-		next, _ := json.Marshal(l.next) // a string always has a JSON form
+		next, _ := json.Marshal(l.next) // marshaling a string cannot fail
 		out.WriteString(`,"next":` + string(next))
 	}
 	out.WriteString("}\n")
