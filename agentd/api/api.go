@@ -43,6 +43,7 @@ import (
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/reverse"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/sshagent"
 	"fleet.example/fleet/agentd/token"
@@ -87,6 +88,7 @@ type Server struct {
 	fileCalls fileCallSet
 	copies    copies
 	sshAgents sshagent.Sockets
+	reverses  reverse.Set
 }
 
 const (
@@ -126,6 +128,8 @@ var agentRoutes = []route{
 	{"POST", wire.PathSessions + "/{id}/signal", anyToken, (*Server).signalSession},
 	{"GET", wire.PathSessions + "/{id}" + wire.PathSSHAgent, fullToken, (*Server).lendSSHAgent},
 	{"GET", wire.PathForward, anyToken, (*Server).forward},
+	{"GET", wire.PathReverse + "/{id}", fullToken, (*Server).listenReverse},
+	{"GET", wire.PathReverse + "/{id}" + wire.PathAccept, fullToken, (*Server).acceptReverse},
 	{"POST", wire.PathTree, anyToken, (*Server).tree},
 	{"GET", wire.PathWorkspaces, fullToken, (*Server).listWorkspaces},
 	{"POST", wire.PathWorkspaces, fullToken, (*Server).createWorkspace},

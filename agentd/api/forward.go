@@ -29,16 +29,11 @@ const (
 // rights of the account. It connects to no other host. With a workspace token, the socket
 // must be in the workspace.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
-	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
-		w.Header().Set("Upgrade", wire.UpgradeForward)
-		return refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a request for a forward needs the header Upgrade: "+wire.UpgradeForward)
+	done, err := s.beginForward(w, r)
+	if err != nil {
+		return err
 	}
-	select {
-	case s.forwards <- struct{}{}:
-		defer func() { <-s.forwards }()
-	default:
-		return refuse(http.StatusTooManyRequests, wire.CodeBusy, fmt.Sprintf("too many forwarded connections (limit %d)", maxForwards))
-	}
+	defer done()
 	f, release, err := s.filesOf(r)
 	if err != nil {
 		return err
@@ -51,6 +46,20 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer far.Close()
 	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
+}
+
+// beginForward checks a request for a forwarded connection, and counts the connection until done() is called.
+func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
+	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
+		w.Header().Set("Upgrade", wire.UpgradeForward)
+		return nil, refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a request for a forward needs the header Upgrade: "+wire.UpgradeForward)
+	}
+	select {
+	case s.forwards <- struct{}{}:
+		return func() { <-s.forwards }, nil
+	default:
+		return nil, refuse(http.StatusTooManyRequests, wire.CodeBusy, fmt.Sprintf("too many forwarded connections (limit %d)", maxForwards))
+	}
 }
 
 // switchProtocol switches the client's connection to a protocol, and passes the connection to

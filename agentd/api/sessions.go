@@ -92,7 +92,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	leave := func() {}
 	if req.Workspace != "" {
 		var err error
-		if leave, err = s.enterWorkspace(r.Context(), &req); err != nil {
+		if leave, err = s.enterWorkspace(followPrepare(w, r), &req); err != nil {
 			return err
 		}
 		defer leave()

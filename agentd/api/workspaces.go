@@ -20,6 +20,9 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 	for i := range list {
 		list[i].Schema, list[i].Sessions = "", running[list[i].Name]
 	}
+	if r.URL.Query().Get("usage") == "1" {
+		s.Workspaces.Measure(r.Context(), list)
+	}
 	return answer(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list})
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -36,7 +37,8 @@ type command struct {
 	dir        string
 	umask      int
 	timeout    time.Duration
-	wantStdout bool // return its standard output separately
+	wantStdout bool      // return its standard output separately
+	live       io.Writer // also gets all output as it comes; can be nil
 }
 
 var errTimeout = errors.New("timeout")
@@ -57,6 +59,10 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	var said tailWriter
 	head := headWriter{}
 	cmd.Stdout, cmd.Stderr = &said, &said // one pipe keeps the output in order
+	if c.live != nil {
+		cmd.Stdout = io.MultiWriter(&said, c.live)
+		cmd.Stderr = cmd.Stdout
+	}
 	if c.wantStdout {
 		cmd.Stdout = both{&head, &said}
 	}
@@ -114,6 +120,14 @@ func (b both) Write(p []byte) (int, error) {
 	return b.tail.Write(p)
 }
 
+type outputKey struct{}
+
+// WithOutput returns a context in which scripts also write their output to w. No write happens after the
+// call that gets the context has returned.
+func WithOutput(ctx context.Context, w io.Writer) context.Context {
+	return context.WithValue(ctx, outputKey{}, w)
+}
+
 // script runs one of the workspace's scripts in the workspace and returns the end of its
 // output.
 func (m *Manager) script(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
@@ -129,7 +143,8 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", fmt.Errorf("cannot write the script: %w", err)
 	}
-	_, tail, err = run(ctx, command{argv: []string{r.Shell, f.Name()}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
+	live, _ := ctx.Value(outputKey{}).(io.Writer)
+	_, tail, err = run(ctx, command{live: live, argv: []string{r.Shell, f.Name()}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
 	return tail, err
 }

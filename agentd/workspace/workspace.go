@@ -428,6 +428,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	if started() {
 		return r.describe(), end, nil
 	}
+	m.markUsed(name)
 	if err := m.ensureCheckouts(ctx, r, env); err != nil {
 		return nil, nil, err
 	}

@@ -43,14 +43,18 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	if t := httptrace.ContextClientTrace(ctx); t != nil && t.GotConn != nil {
 		t.GotConn(httptrace.GotConnInfo{Conn: nc})
 	}
+	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
-		method, path, token.Reveal(), connection(protocol), len(body))
+		method, path, token.Reveal(), connection(protocol)+prepare.header(), len(body))
 	if _, err := nc.Write(append([]byte(head), body...)); err != nil {
 		return nil, err
 	}
 	limit := &io.LimitedReader{R: nc, N: maxHead}
 	r := bufio.NewReader(limit)
-	resp, err := http.ReadResponse(r, &http.Request{Method: method})
+	resp, err := prepare.final(func() (*http.Response, error) {
+		limit.N = maxHead
+		return http.ReadResponse(r, &http.Request{Method: method})
+	})
 	if err != nil {
 		return nil, err
 	}

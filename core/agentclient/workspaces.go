@@ -19,6 +19,12 @@ func (c *Client) Workspaces(ctx context.Context) (*wire.Workspaces, error) {
 	return &out, c.call(ctx, http.MethodGet, wire.PathWorkspaces, nil, &out)
 }
 
+// MeasuredWorkspaces is like Workspaces, but also asks for their usage. That can take ten seconds.
+func (c *Client) MeasuredWorkspaces(ctx context.Context) (*wire.Workspaces, error) {
+	var out wire.Workspaces
+	return &out, c.call(ctx, http.MethodGet, wire.PathWorkspaces+"?usage=1", nil, &out)
+}
+
 // Workspace describes one workspace.
 func (c *Client) Workspace(ctx context.Context, name string) (*wire.Workspace, error) {
 	var out wire.Workspace

@@ -81,8 +81,9 @@ type CopyProblem struct {
 // Copy is the result of fleet cp.
 type Copy struct {
 	Schema      string        `json:"schema"`
-	Source      Bytes         `json:"source"`      // the first argument of fleet cp, as the person typed it
-	Destination Bytes         `json:"destination"` // the second argument of fleet cp, as the person typed it
+	Source      Bytes         `json:"source"`            // the first argument of fleet cp, as the person typed it
+	Sources     []Bytes       `json:"sources,omitempty"` // all sources, if there are several
+	Destination Bytes         `json:"destination"`       // the last argument of fleet cp, as the person typed it
 	Files       int64         `json:"files"`
 	Directories int64         `json:"directories"`
 	Symlinks    int64         `json:"symlinks"`

@@ -11,6 +11,11 @@ import (
 // DELETE removes it. The agent answers after all clones and scripts have finished.
 const PathWorkspaces = "/v1/workspaces"
 
+// HeaderPrepare in a request for a session asks for the output of the workspace's prepare script. The
+// agent then sends interim responses with the status 102. In these, the header has a piece of the output in
+// base64. The first one comes at once and is empty. Older agents ignore the header.
+const HeaderPrepare = "Fleet-Prepare"
+
 // Schemas of workspaces.
 const (
 	SchemaWorkspace  = "fleet.workspace/v1"
@@ -109,6 +114,18 @@ type Workspace struct {
 	CreatedAt Time            `json:"created_at"`
 	Sessions  int             `json:"sessions"` // running sessions
 	Removing  bool            `json:"removing"` // a removal started and has not finished
+	// Machine is the ID of the machine. Only fleet workspace ls sets it.
+	Machine string `json:"machine,omitempty"`
+	// Usage is set in a list that was requested with the query "usage=1". Older agents never set it.
+	Usage *WorkspaceUsage `json:"usage,omitempty"`
+}
+
+// WorkspaceUsage says how large a workspace is, and when it was last used.
+type WorkspaceUsage struct {
+	SizeBytes int64   `json:"size_bytes"` // disk space, without bound directories
+	UsedAt    Time    `json:"used_at"`    // the last start of a session or change of a file; now, while a session runs
+	IdleS     float64 `json:"idle_s"`     // the time since UsedAt, by the machine's clock
+	Partial   bool    `json:"partial"`    // some files are not counted, because they cannot be read or the time ran out
 }
 
 // Workspaces answers GET /v1/workspaces.

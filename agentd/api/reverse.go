@@ -1,0 +1,42 @@
+package api
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/wire"
+)
+
+// listenReverse opens a port or socket on this machine until the client disconnects.
+func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
+	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeReverse) {
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
+	}
+	l, leave, err := s.reverses.Open(r.PathValue("id"), s.Sessions.Account.Expand(r.URL.Query().Get("listen")))
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return switchProtocol(w, wire.UpgradeReverse, wire.HeaderListen+": "+url.PathEscape(l.Address())+"\r\n", func(client net.Conn) {
+		l.Serve(r.Context().Value(shutdownKey{}).(context.Context), client)
+	})
+}
+
+// acceptReverse joins the client with a connection that waits at its listener.
+func (s *Server) acceptReverse(w http.ResponseWriter, r *http.Request) error {
+	done, err := s.beginForward(w, r)
+	if err != nil {
+		return err
+	}
+	defer done()
+	far, err := s.reverses.Take(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	defer far.Close()
+	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
+}

@@ -1,0 +1,185 @@
+// Package reverse holds the listeners of reverse forwards: ports and sockets on the machine whose
+// connections a client takes.
+//
+// It guarantees:
+//   - A listener is on a loopback address, or it is a UNIX socket that only the account and root can use.
+//   - A listener exists only while its client is connected and sends heartbeats. A client that connects
+//     again replaces its own listener, because the old connection can be lost without notice.
+//   - A new socket replaces only a socket on which nothing listens, such as that of a killed agentd.
+//
+// The package does not know HTTP, or where the client passes the connections.
+package reverse
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	maxListeners = 64
+	// maxWaiting is how many connections of one listener wait for the client. Further ones wait in the kernel.
+	maxWaiting = 64
+	// takeTimeout is how long a connection and the client wait for each other.
+	takeTimeout = 30 * time.Second
+	// maxSocketPath is the longest path of a UNIX socket that all systems accept, in bytes.
+	maxSocketPath = 103
+)
+
+// Set holds the listeners by their IDs. The zero value is ready to use.
+type Set struct {
+	mu   sync.Mutex
+	byID map[string]*Listener
+}
+
+// Listener is one port or socket.
+type Listener struct {
+	socket  net.Listener
+	waiting chan net.Conn
+}
+
+// Open listens at a loopback address with a port, or at an absolute path. The caller must call leave()
+// when the client has gone. Errors are of the type *wire.Refusal.
+func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if old := s.byID[id]; old != nil {
+		old.socket.Close()
+	} else if len(s.byID) >= maxListeners {
+		return nil, nil, wire.Refuse(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
+	}
+	l := &Listener{waiting: make(chan net.Conn)}
+	if l.socket, err = listen(address); err != nil {
+		return nil, nil, refusal(address, err)
+	}
+	if s.byID == nil {
+		s.byID = map[string]*Listener{}
+	}
+	s.byID[id] = l
+	return l, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if l.socket.Close(); s.byID[id] == l {
+			delete(s.byID, id)
+		}
+	}, nil
+}
+
+func listen(address string) (net.Listener, error) {
+	if !filepath.IsAbs(address) {
+		at, err := place.Loopback(address)
+		if err != nil {
+			return nil, err
+		}
+		return net.Listen("tcp", at.String())
+	}
+	if len(address) > maxSocketPath {
+		return nil, syscall.ENAMETOOLONG
+	}
+	if st, err := os.Lstat(address); err == nil {
+		if st.Mode().Type() != fs.ModeSocket {
+			return nil, syscall.EEXIST
+		}
+		conn, err := net.DialTimeout("unix", address, time.Second)
+		if err == nil {
+			conn.Close()
+		}
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			return nil, syscall.EADDRINUSE
+		}
+	}
+	return socket.ListenPrivate(address) // the directory can be public, so Serve also checks each peer
+}
+
+func refusal(address string, err error) error {
+	code := wire.CodeBadRequest
+	if cause := syscall.Errno(0); errors.As(err, &cause) {
+		if code, err = wire.CodeConflict, cause; errors.Is(cause, fs.ErrPermission) {
+			code = wire.CodeForbidden
+		}
+	}
+	return wire.Refuse(code, "cannot listen on %.200s on the machine: %v", address, err)
+}
+
+// Address returns the path of the socket, or the address with the chosen port.
+func (l *Listener) Address() string { return l.socket.Addr().String() }
+
+// Serve speaks wire.UpgradeReverse with the client. It returns when the context ends, the client has gone
+// or the listener is replaced.
+func (l *Listener) Serve(ctx context.Context, client net.Conn) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		<-ctx.Done()
+		l.socket.Close()
+		client.Close()
+	})
+	wg.Go(func() {
+		defer cancel()
+		for beat := make([]byte, 64); ; {
+			client.SetReadDeadline(time.Now().Add(4 * wire.ReverseHeartbeat))
+			if _, err := client.Read(beat); err != nil {
+				return
+			}
+		}
+	})
+	for slots := make(chan struct{}, maxWaiting); ; {
+		slots <- struct{}{}
+		conn, ok := socket.Accept(l.socket)
+		if !ok {
+			return
+		}
+		wg.Go(func() {
+			if !l.offer(ctx, client, conn) {
+				conn.Close()
+			}
+			<-slots
+		})
+	}
+}
+
+// offer announces a connection, and reports whether the client has taken it.
+func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
+	if unix, ok := conn.(*net.UnixConn); ok && !socket.OwnPeer(unix) {
+		return false
+	}
+	client.SetWriteDeadline(time.Now().Add(takeTimeout))
+	if _, err := client.Write([]byte{0}); err != nil {
+		return false
+	}
+	select {
+	case l.waiting <- conn:
+		return true
+	case <-ctx.Done():
+	case <-time.After(takeTimeout):
+	}
+	return false
+}
+
+// Take returns a connection that waits at a listener. The caller must close it.
+func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
+	s.mu.Lock()
+	l := s.byID[id]
+	s.mu.Unlock()
+	if l != nil {
+		select {
+		case conn := <-l.waiting:
+			return conn, nil
+		case <-ctx.Done():
+		case <-time.After(takeTimeout):
+		}
+	}
+	return nil, wire.Refuse(wire.CodeNotFound, "the connection on the machine has ended")
+}

@@ -1,0 +1,87 @@
+package workspace
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// measureTimeout limits the time for measuring all workspaces.
+	measureTimeout = 10 * time.Second
+	// maxHardLinks is how many files with several names are remembered. Further ones count once for each name.
+	maxHardLinks = 200_000
+)
+
+// markUsed records the start of a session as the modification time of the workspace's record. That
+// needs no disk space, and older agents can still read the record.
+func (m *Manager) markUsed(name string) {
+	if err := os.Chtimes(m.recordPath(name), time.Time{}, time.Now()); err != nil {
+		m.Log.Debug("cannot record the use of a workspace", "workspace", name, "error", err)
+	}
+}
+
+// Measure sets the Usage of each workspace. The caller sets Sessions first. A workspace gets half of the
+// remaining time, so that a very large one leaves time for the others.
+func (m *Manager) Measure(ctx context.Context, list []wire.Workspace) {
+	end := time.Now().Add(measureTimeout)
+	for i := range list {
+		within, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, len(list)-i)))
+		list[i].Usage = m.measure(within, list[i])
+		cancel()
+	}
+}
+
+// measure counts as `du -x` does: it follows no symbolic link inside the workspace and stays on one file
+// system.
+func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.WorkspaceUsage {
+	var u wire.WorkspaceUsage
+	used := w.CreatedAt.Time
+	if st, err := os.Stat(m.recordPath(w.Name)); err == nil {
+		used = st.ModTime()
+	}
+	var root *syscall.Stat_t
+	counted := map[uint64]bool{}
+	filepath.WalkDir(realPath(w.Path), func(_ string, d fs.DirEntry, err error) error {
+		if ctx.Err() != nil {
+			u.Partial = true
+			return fs.SkipAll
+		}
+		var info fs.FileInfo
+		if err == nil {
+			info, err = d.Info()
+		}
+		if err != nil {
+			u.Partial = u.Partial || !errors.Is(err, fs.ErrNotExist)
+			return nil
+		}
+		st := info.Sys().(*syscall.Stat_t)
+		switch {
+		case root == nil:
+			root = st
+		case d.IsDir() && st.Dev != root.Dev:
+			return fs.SkipDir
+		case d.IsDir() || st.Nlink == 1:
+		case counted[st.Ino]:
+			return nil
+		case len(counted) < maxHardLinks:
+			counted[st.Ino] = true
+		}
+		u.SizeBytes += st.Blocks * 512
+		if at := info.ModTime(); at.After(used) && !at.After(time.Now()) { // archives can contain times in the future
+			used = at
+		}
+		return nil
+	})
+	if w.Sessions > 0 {
+		used = time.Now()
+	}
+	u.UsedAt, u.IdleS = wire.Time{Time: used.UTC()}, max(0, time.Since(used).Truncate(time.Second).Seconds())
+	return &u
+}

@@ -1,0 +1,69 @@
+package agentclient
+
+import (
+	"context"
+	"encoding/base64"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// prepareSilence is the time after which an agent that has not answered at all seems too old for
+// wire.HeaderPrepare.
+const prepareSilence = 3 * time.Second
+
+type prepareKey struct{}
+
+// prepareFollower receives the output of a prepare script.
+type prepareFollower struct {
+	out    io.Writer
+	silent func()
+}
+
+// FollowPrepare returns a context in which Run and Create write the output of the workspace's prepare
+// script to out. They call silent() once if the agent seems too old to send that output.
+func FollowPrepare(ctx context.Context, out io.Writer, silent func()) context.Context {
+	return context.WithValue(ctx, prepareKey{}, &prepareFollower{out, sync.OnceFunc(silent)})
+}
+
+// prepareFollowerOf returns the follower for a request, or nil.
+func prepareFollowerOf(ctx context.Context, path string) *prepareFollower {
+	if f, ok := ctx.Value(prepareKey{}).(*prepareFollower); ok && path == wire.PathSessions {
+		return f
+	}
+	return nil
+}
+
+// header returns the line of the request that asks for the output.
+func (f *prepareFollower) header() string {
+	if f == nil {
+		return ""
+	}
+	return wire.HeaderPrepare + ": follow\r\n"
+}
+
+// final calls next() until it returns the final response, and writes the output in the responses before.
+func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Response, error) {
+	if f == nil {
+		return next()
+	}
+	late := time.AfterFunc(prepareSilence, f.silent)
+	resp, err := next()
+	if !late.Stop() {
+		f.silent() // waits until the timer's call has returned
+	}
+	last := byte('\n')
+	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
+		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepare)); len(piece) > 0 {
+			f.out.Write(piece) // the session starts even if nobody sees this output
+			last = piece[len(piece)-1]
+		}
+	}
+	if last != '\n' {
+		io.WriteString(f.out, "\n")
+	}
+	return resp, err
+}
