@@ -118,15 +118,11 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 			return false, "", err
 		}
 	case running && reg.Changed:
-		if err := s.Manager.Restart(ctx, s.Host, s.Spec); err != nil {
+		if err := s.Restart(ctx); err != nil {
 			return false, "", err
 		}
 	case !running:
-		// Report this error, but continue. AwaitRunning checks whether the start has
-		// worked.
-		if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
-			r.Notef("cannot start the service: %v", err)
-		}
+		s.Start(ctx)
 	}
 	if err := s.AwaitRunning(ctx); err != nil {
 		return false, "", err

@@ -135,7 +135,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	}
 	t.spec = register.Spec(r.dirs, r.scope, r.facts.User)
 	t.spec.Name = t.name
-	return t.spec, nil
+	return t.spec, register.MakeLogDir(ctx, r.remote, t.spec)
 }
 
 // Write writes the files that the plugin rendered, as an install does, and remembers them

@@ -259,7 +259,7 @@ func (r *run) restartService(ctx context.Context) error {
 		}
 	}
 	s := r.agentService()
-	if err := s.Manager.Restart(ctx, s.Host, s.Spec); err != nil {
+	if err := s.Restart(ctx); err != nil {
 		return err
 	}
 	return s.AwaitRunning(ctx)
@@ -276,7 +276,7 @@ func (r *run) restartAgent(ctx context.Context, s *register.Service) error {
 		return err
 	}
 	r.Notef("the agent cannot restart itself (%v), using the service manager", err)
-	return s.Manager.Restart(ctx, s.Host, s.Spec)
+	return s.Restart(ctx)
 }
 
 func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }

@@ -34,6 +34,8 @@ type Catalog struct {
 	Version    string // version of the program that hosts the plugins
 	Log        hclog.Logger
 	Limits     Limits
+
+	public bool // InstallDir and PersonLock are for all users
 }
 
 func (c *Catalog) log() hclog.Logger {
@@ -69,7 +71,7 @@ func ForPerson(e Environment) *Catalog {
 		c.InstallDir = filepath.Join(data, "fleet", "plugins")
 		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
 	}
-	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: "/usr/lib/fleet/plugins", Source: "system", Own: true})
+	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: SystemDir, Source: "system", Own: true})
 	return c
 }
 
@@ -136,10 +138,12 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			continue
 		}
 		tried = append(tried, Tried{Path: d.Path, Source: d.Source, State: StateSearched})
-		own, ownErr := lock.Lock{}, error(nil)
+		own, vendors := lock.Lock{}, person
 		if d.Own {
+			var ownErr, systemErr error
+			vendors, systemErr = withSystem(person, d.Path)
 			own, ownErr = lock.Read(filepath.Join(d.Path, lock.FileName))
-			err = errors.Join(err, ownErr)
+			err = errors.Join(err, ownErr, systemErr)
 		}
 		for _, e := range entries {
 			p := filepath.Join(d.Path, e.Name())
@@ -152,7 +156,7 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 				}
 				continue
 			}
-			f := c.check(Found{Kind: kind, Name: name, Path: p}, own, person)
+			f := c.check(Found{Kind: kind, Name: name, Path: p}, own, vendors)
 			if f.State == StateTaken {
 				if first, dup := taken[e.Name()]; dup {
 					f.State, f.Why = StateShadowed, first+" has precedence"
@@ -171,10 +175,7 @@ func (c *Catalog) personLock() (lock.Lock, error) {
 	if c.PersonLock == "" {
 		return lock.Lock{Schema: lock.Schema}, nil
 	}
-	if err := onlyOurs(c.PersonLock); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return lock.Lock{}, err
-	}
-	return lock.Read(c.PersonLock)
+	return readOurLock(c.PersonLock)
 }
 
 // check decides whether fleet accepts a file as a plugin. It does not open the file.

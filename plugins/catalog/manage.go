@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -85,9 +84,12 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	}
 	var hits []Found
 	for _, f := range found {
-		base := filepath.Base(f.Path)
-		if f.State != StateShadowed && (base == what || base == "fleet-"+what || f.Name == what) {
-			hits = append(hits, f)
+		if f.State != StateShadowed && isCalled(filepath.Base(f.Path), what) {
+			if i := slices.IndexFunc(hits, func(h Found) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
+				hits = append(hits, f)
+			} else if f.State == StateTaken {
+				hits[i] = f
+			}
 		}
 	}
 	switch len(hits) {
@@ -97,7 +99,17 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	case 1:
 		return hits[0], nil
 	}
-	return Found{}, fault.Usagef("%q is the name of %d plugins; use the file name, such as %s", what, len(hits), filepath.Base(hits[0].Path))
+	return Found{}, ambiguous(what, len(hits), filepath.Base(hits[0].Path))
+}
+
+// isCalled reports whether a person can use a word for the plugin with this file name.
+func isCalled(file, word string) bool {
+	_, name, ok := sdk.ParseFileName(file)
+	return ok && (word == file || "fleet-"+word == file || word == name)
+}
+
+func ambiguous(word string, plugins int, example string) error {
+	return fault.Usagef("%q is the name of %d plugins; use the file name, such as %s", word, plugins, example)
 }
 
 // Describe runs `NAME describe` from a private copy of a plugin, and nothing else.
@@ -216,7 +228,7 @@ func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 	if slices.ContainsFunc(found, func(f Found) bool { return f.Own && filepath.Base(f.Path) == file }) {
 		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has its own plugin with this name", file)
 	}
-	if err := os.MkdirAll(c.InstallDir, 0o700); err != nil {
+	if err := c.makeDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(c.PersonLock), 0o700); err != nil {
@@ -273,24 +285,36 @@ func readBounded(path string) ([]byte, error) {
 }
 
 // Remove deletes a vendor's plugin from the person's plugin directory and lock.
-func (c *Catalog) Remove(file string) error {
-	if _, _, ok := sdk.ParseFileName(file); !ok {
-		file = "fleet-" + file
-	}
-	if _, _, ok := sdk.ParseFileName(file); !ok || c.InstallDir == "" {
-		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", file)
-	}
-	path := filepath.Join(c.InstallDir, file)
-	_, statErr := os.Lstat(path)
+// It accepts the same names as Lookup.
+func (c *Catalog) Remove(what string) error {
 	l, err := c.personLock()
 	if err != nil {
 		return err
 	}
-	if _, locked := l.Get(file); !locked && errors.Is(statErr, fs.ErrNotExist) {
-		return fault.New(fault.NotFound, CodeMissing, "plugin %s is not installed", file).
+	var files []string
+	for _, e := range l.Plugins {
+		files = append(files, e.File)
+	}
+	entries, _ := os.ReadDir(c.InstallDir) // without the directory, the lock can still have an entry
+	own, _ := lock.Read(filepath.Join(c.InstallDir, lock.FileName))
+	for _, e := range entries {
+		if _, firstParty := own.Get(e.Name()); !firstParty && !slices.Contains(files, e.Name()) {
+			files = append(files, e.Name())
+		}
+	}
+	files = slices.DeleteFunc(files, func(file string) bool { return !isCalled(file, what) })
+	if len(files) > 1 {
+		return ambiguous(what, len(files), files[0])
+	}
+	if len(files) == 0 || c.InstallDir == "" {
+		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == SystemDir {
+			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
+		}
+		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
 			WithHint("fleet plugin ls lists the plugins; fleet's own plugins cannot be removed")
 	}
-	if err := durable.Remove(path); err != nil {
+	file := files[0]
+	if err := durable.Remove(filepath.Join(c.InstallDir, file)); err != nil {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
 	return c.changeLock(func(l lock.Lock) lock.Lock { return l.Without(file) })

@@ -170,17 +170,13 @@ func register(ctx context.Context, s *Service) (wire.Registered, error) {
 	if doc.Stopped, err = latched(s.Spec.Latch); err != nil || doc.Stopped {
 		return doc, err
 	}
-	var started error // the error of Start or Restart; it matters only if the service does not run afterwards
 	switch {
 	case r.Before.State != sdk.StateRunning:
-		started = s.Manager.Start(ctx, s.Host, s.Spec)
+		s.Start(ctx)
 	case r.Changed:
-		started = s.Manager.Restart(ctx, s.Host, s.Spec)
+		s.attempt(ctx, s.Manager.Restart) // its error matters only if the service does not run afterwards
 	}
-	if err := s.AwaitRunning(ctx); err != nil {
-		return doc, errors.Join(err, started)
-	}
-	return doc, nil
+	return doc, s.AwaitRunning(ctx)
 }
 
 // latched reports whether the latch exists, which means that a person stopped the agent.

@@ -69,7 +69,7 @@ type Spec struct {
 	Argv         []string      // the absolute path of the program, and its arguments
 	DataDir      string        // absolute path of the agent's data directory
 	RuntimeDir   string        // absolute path of a directory; if the account cannot create it, the service manager must do so, with mode 0700
-	LogFile      string        // absolute path of the file for the agent's output, if the service manager has no log of its own
+	LogFile      string        // absolute path of the file for the agent's output, if the service manager has no log of its own; fleet creates its directory
 	Latch        string        // absolute path; while this file exists, the service must not start by itself
 	StartTimeout time.Duration // whole seconds, up to one hour
 	StopTimeout  time.Duration // whole seconds, up to one hour

@@ -28,11 +28,14 @@ func (s service) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) 
 
 func file(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name) }
 
-// Render accepts any name and path if the fault is "rude".
+// Render accepts any name and path if the fault is "rude". If it is "idle", Render forgets the arguments.
 func (s service) Render(_ context.Context, _ sdk.Facts, spec sdk.Spec) (sdk.Rendered, error) {
 	odd := func(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
 	if s.fault != "rude" && (spec.Name == "" || strings.ContainsAny(spec.Name, "/ \n") || strings.ContainsFunc(spec.DataDir, odd)) {
 		return sdk.Rendered{}, sdk.ErrInvalid
+	}
+	if s.fault == "idle" {
+		spec.Argv = spec.Argv[:1]
 	}
 	return sdk.Rendered{Unit: spec.Name, Files: []sdk.File{
 		{Path: file(spec), Mode: 0o600, Owner: spec.User, Content: []byte(strings.Join(spec.Argv, "\n"))},
@@ -55,7 +58,16 @@ func (service) run(ctx context.Context, h sdk.Host, s sdk.Spec, script string) (
 	return string(r.Stdout), err
 }
 
+// Start does nothing if the fault is "idle". If the fault is "fails", the service writes to its log and
+// fails, and Start drops the output of the service manager.
 func (s service) Start(ctx context.Context, h sdk.Host, spec sdk.Spec) error {
+	switch s.fault {
+	case "idle":
+		return nil
+	case "fails":
+		_, err := h.Run(ctx, sdk.Command{Argv: []string{"sh", "-c", `echo no licence >"$0"; echo down: wants up`, spec.LogFile}})
+		return err
+	}
 	_, err := s.run(ctx, h, spec, `f=$1.pid; [ ! -e "$2" ] || exit 0; shift 2
 kill -0 "$(cat "$f" 2>/dev/null)" 2>/dev/null || { setsid "$@" </dev/null >/dev/null 2>&1 & echo $! >"$f"; }`)
 	return err
@@ -83,6 +95,9 @@ func (s service) Status(ctx context.Context, h sdk.Host, spec sdk.Spec) (sdk.Sta
 	}
 	if pid, err := strconv.Atoi(strings.TrimSpace(out)); err == nil {
 		return sdk.Status{State: sdk.StateRunning, PID: pid}, nil
+	}
+	if s.fault == "fails" {
+		return sdk.Status{State: sdk.StateFailed}, nil
 	}
 	return sdk.Status{State: sdk.StateStopped}, nil
 }

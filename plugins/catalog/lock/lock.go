@@ -1,10 +1,10 @@
 // Package lock reads and writes plugins.lock. A lock file lists the plugins that
 // fleet is allowed to run, with the SHA-256 hash and the description of each.
 //
-// There are two lock files. The build writes one next to fleet's executables, for fleet's own
-// plugins. The other one is in a person's state directory and lists the vendors' plugins that
-// the person installed. A file with the same hash always has the same description. fleet can
-// therefore read the description from the lock, without running the plugin.
+// The build writes a lock file next to fleet's executables, for fleet's own plugins. Vendors' plugins
+// are in the lock file of the person who installed them, or in one that root writes for all users.
+// A file with the same hash always has the same description. fleet can therefore read the
+// description from the lock, without running the plugin.
 //
 // The package must not know where lock files are or how plugins are started.
 package lock

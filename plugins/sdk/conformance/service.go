@@ -115,6 +115,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		cancel()
 		return soon("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
 	})
+	canStart(s, m, env)
 	if !env.Live {
 		s.check("a test service", func(context.Context) error { return skip("the test may not change anything here") })
 		return s.checks
@@ -223,11 +224,11 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if atBoot, err = enable(ctx); err != nil {
 			return err
 		}
-		_ = m.Start(ctx, h, spec) // ignore the error, because the status shows whether the service runs
+		started := m.Start(ctx, h, spec) // only the status shows whether the service runs
 		st, err := is(ctx, sdk.StateRunning)
 		switch {
 		case err != nil:
-			return err
+			return notStarted(ctx, m, h, spec, err, started)
 		case st.PID == 0:
 			return errors.New("the status has no process ID")
 		case st.AtBoot != atBoot:

@@ -1,0 +1,109 @@
+package register
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+const (
+	// maxQuoted limits the output of a service manager and the log in an error, in bytes.
+	maxQuoted = 2 << 10
+	// logLines is how many lines of the service's log an error shows.
+	logLines = 5
+	// logTimeout limits the time for reading these lines.
+	logTimeout = 10 * time.Second
+)
+
+// MakeLogDir creates the directory of the service's log file. A service manager opens that file before
+// agentd runs for the first time.
+func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
+	r, err := h.Run(ctx, sdk.Command{Argv: []string{"mkdir", "-p", "-m", "700", path.Dir(s.LogFile)}})
+	if err == nil && r.Exit != 0 {
+		err = errors.New(lastBytes(r.Stderr))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot create the directory of the service's log: %w", err)
+	}
+	return nil
+}
+
+// Start starts the service. Only AwaitRunning can tell whether that has worked, so Start keeps its error
+// and the output of the service manager for Failure.
+func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
+
+// Restart restarts the service. Unlike Start, it returns its error, because the old process can still run.
+func (s *Service) Restart(ctx context.Context) error {
+	return s.explain(ctx, "cannot restart the agent", s.attempt(ctx, s.Manager.Restart))
+}
+
+// explain turns an error of the service manager into a Failure. It keeps errors that have another cause,
+// such as a lost connection or a crashed plugin.
+func (s *Service) explain(ctx context.Context, problem string, err error) error {
+	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
+		return err
+	}
+	if !strings.Contains(s.said, err.Error()) {
+		problem += ": " + err.Error()
+	}
+	f := s.Failure(ctx, problem)
+	f.Err = err
+	return f
+}
+
+func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host, sdk.Spec) error) error {
+	h := &overheard{Host: s.Host}
+	err := do(ctx, h, s.Spec)
+	if s.said = ""; err != nil {
+		s.said = "\nthe start failed: " + err.Error()
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !strings.Contains(s.said, h.printed) {
+		s.said += "\nthe service manager printed: " + h.printed
+	}
+	return err
+}
+
+// overheard is a Host that keeps the last output of a command, because a plugin can drop it.
+type overheard struct {
+	sdk.Host
+	mu      sync.Mutex
+	printed string
+}
+
+func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
+	r, err := h.Host.Run(ctx, c)
+	if text := strings.TrimSpace(lastBytes(r.Stdout) + "\n" + lastBytes(r.Stderr)); text != "" {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.printed = text
+	}
+	return r, err
+}
+
+// Failure returns the error for a service that does not work. It adds the output of the last start, and
+// the place and the end of the service's log. The context can have ended.
+func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
+	defer cancel()
+	where := s.Spec.LogFile + " on the machine"
+	r, _ := s.Host.Run(ctx, sdk.Command{Argv: []string{"tail", "-n", fmt.Sprint(logLines), s.Spec.LogFile}})
+	log := lastBytes(r.Stdout)
+	if own, err := s.Manager.Logs(ctx, s.Host, s.Spec, logLines); err == nil && lastBytes(own) != "" && lastBytes(own) != log {
+		where, log = "kept by "+s.Manager.Description().Name+" for "+s.Spec.Name, lastBytes(own)
+	}
+	if log == "" {
+		return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) is empty or cannot be read", problem, s.said, where)
+	}
+	return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) ends with:\n%s", problem, s.said, where, log)
+}
+
+func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuoted):])) }

@@ -1,0 +1,107 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// canStart finds plugins that cannot start a service on any machine. It changes nothing.
+func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
+	s.check("start and restart act on the machine and report a failure", func(ctx context.Context) error {
+		acts := func(name string, do func(context.Context, sdk.Host, sdk.Spec) error) error {
+			h := &watched{Host: unreachable{env.Facts}, phase: sdk.PhaseChange}
+			err := do(ctx, h, env.Spec)
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			switch {
+			case h.calls == 0:
+				return fmt.Errorf("%s does nothing on the machine (its error: %v)", name, err)
+			case err == nil:
+				return fmt.Errorf("%s reports success although the machine is unreachable", name)
+			}
+			return nil
+		}
+		if err := acts("Start", m.Start); err != nil {
+			return err
+		}
+		return acts("Restart", m.Restart)
+	})
+	s.check("the service gets the agent's program and arguments", func(ctx context.Context) error {
+		const program, argument = "conformanceprogram", "conformanceargument"
+		spec := env.Spec
+		spec.Argv = []string{path.Join(spec.DataDir, program), "run", argument}
+		r, err := m.Render(ctx, env.Facts, spec)
+		if err != nil {
+			return err
+		}
+		h := &recorder{unreachable: unreachable{env.Facts}, latch: spec.Latch}
+		h.facts.Phase = sdk.PhaseChange
+		for _, f := range r.Files {
+			h.text.Write(f.Content)
+		}
+		// Some service managers get the program as an argument of a command, and not in a file.
+		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
+			if !h.has(program) || !h.has(argument) {
+				_ = do(ctx, h, spec)
+			}
+		}
+		if !h.has(program) || !h.has(argument) {
+			return errors.New("neither the rendered files nor the commands of Reload, Enable and Start contain all of Spec.Argv")
+		}
+		return nil
+	})
+}
+
+// recorder is a Host that only records commands. Each command succeeds without output, and every path
+// except the latch exists.
+type recorder struct {
+	unreachable
+	latch string
+	mu    sync.Mutex
+	text  strings.Builder
+}
+
+func (h *recorder) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.text.Len() < 4*sdk.MaxRead {
+		h.text.WriteString(strings.Join(c.Argv, " ") + string(c.Stdin))
+	}
+	return sdk.Result{}, nil
+}
+
+func (h *recorder) Stat(_ context.Context, p string) (sdk.FileInfo, error) {
+	if p == h.latch {
+		return sdk.FileInfo{}, fs.ErrNotExist
+	}
+	return sdk.FileInfo{Mode: 0o700}, nil
+}
+
+func (h *recorder) has(word string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return strings.Contains(h.text.String(), word)
+}
+
+// notStarted adds the result of Start and the end of the service's log to the error of a service that does
+// not run. The context can have ended.
+func notStarted(ctx context.Context, m sdk.ServiceManager, h sdk.Host, spec sdk.Spec, err, started error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	if started != nil {
+		err = fmt.Errorf("%w; Start failed: %w", err, started)
+	}
+	if log, _ := m.Logs(ctx, h, spec, 5); len(log) > 0 {
+		return fmt.Errorf("%w; the service's log ends with %q", err, log)
+	}
+	log, _, _ := h.ReadFile(ctx, spec.LogFile, 2<<10)
+	return fmt.Errorf("%w; the service's log %s contains %q", err, spec.LogFile, log)
+}
