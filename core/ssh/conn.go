@@ -41,6 +41,8 @@ type Params struct {
 	IgnorePins bool
 	// search compares the host key with --fingerprint before the login. It can be nil.
 	search *keySearch
+	// If keyOnly is true, Dial returns the error keySeen instead of logging in.
+	keyOnly bool
 	// Notef receives the messages that a person sees under -v. It can be nil.
 	Notef func(format string, args ...any)
 }
@@ -131,7 +133,9 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 				return nil
 			}
 			close(c.keyed)
-			keyErr = peer.CheckKey(key)
+			if keyErr = peer.CheckKey(key); keyErr == nil && p.keyOnly {
+				keyErr = keySeen{peer}
+			}
 			c.Key, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
 			return keyErr
 		},

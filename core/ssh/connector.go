@@ -46,6 +46,8 @@ type Confirmation struct {
 	// Command has the words of the command that the person can run again with
 	// --fingerprint. If it is empty, errors name fleet trust instead.
 	Command []string
+
+	keyOnly bool // see Connector.HostKey
 }
 
 // confirms returns the command with which the person can confirm a host key.
@@ -88,7 +90,7 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 		}
 		route.Unpinned = c.Unpinned
 		route.Decide = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.Decide(ctx, seen, *c) }
-		params.IgnorePins = c.Replace
+		params.IgnorePins, params.keyOnly = c.Replace, c.keyOnly
 	}
 	params.DialTimeout = route.DialTimeout()
 	if c == nil || len(c.Fingerprints) == 0 {

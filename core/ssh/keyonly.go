@@ -1,0 +1,24 @@
+package ssh
+
+import (
+	"context"
+	"errors"
+
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// keySeen is the error that ends a handshake before the login.
+type keySeen struct{ peer *Peer }
+
+func (keySeen) Error() string { return "the connection was only for the host key" }
+
+// HostKey connects like Connect, but hangs up when the target has signed the key exchange with its host
+// key. fleet logs in only to jump hosts. The caller can pin the key with Decide and Peer.Confirm.
+func (k *Connector) HostKey(ctx context.Context, host string, flags sshconfig.Flags, c Confirmation) (*Peer, error) {
+	c.keyOnly = true
+	_, err := k.Connect(ctx, host, flags, &c)
+	if seen := (keySeen{}); errors.As(err, &seen) {
+		return seen.peer, nil
+	}
+	return nil, err
+}
