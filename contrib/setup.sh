@@ -14,7 +14,7 @@ set -eu
 keys='openssh-client'                       # signs artifacts
 sshd='openssh-server'
 host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/lab, as root
-accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo qemu-user-static' # difficult hosts, as root
+accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 

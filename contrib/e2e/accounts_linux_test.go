@@ -107,7 +107,7 @@ systemctl restart systemd-logind`)
 	// fleet runs as in a container: without a passwd line, and with a key of root for its group.
 	w.sys("sh", "-ec", `cd "$1"; chmod 711 .; mkdir -m 755 pod; cp -R "$2" pod/bin; install -m 440 "$3" pod/key; install -d -o 1000680000 pod/home`, "sh", w.dir, w.bin, w.lab.KeyPath())
 	pod := filepath.Join(w.dir, "pod")
-	cmd := exec.CommandContext(t.Context(), pod+"/bin/fleet", "trust", "dana@"+h.Addr(), "-i", pod+"/key", "--fingerprint", ecdsa)
+	cmd := exec.CommandContext(t.Context(), pod+"/bin/fleet", "plugin", "test", "probe-host", "--host", "dana@"+h.Addr(), "-i", pod+"/key", "--fingerprint", ecdsa)
 	cmd.Dir, cmd.Env = pod, []string{"PATH=/usr/bin:/bin", "HOME=" + pod + "/home", "XDG_RUNTIME_DIR=" + pod + "/home", "FLEET_NO_MUX=1"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000680000}}
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -135,7 +135,6 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	})
 
 	t.Run("flags for one machine are refused", func(t *testing.T) {
-		w.fails(2, "-i works with a single machine only", "exec", "--all", "-i", "--", "cat")
 		w.fails(2, "-t works with a single machine only", "exec", "--all", "-t", "--", "cat")
 		w.fails(2, "use --jsonl to print the output while the commands run", "exec", "--all", "--json", "--", "true")
 		w.fails(2, "does not end by itself", "logs", "--all", "-f", "--parallel", "1")

@@ -53,6 +53,8 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	both("with the released plane and agent")
 
+	now.checkNewCommandsWithOldAgent(h)
+
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)

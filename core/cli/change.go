@@ -131,18 +131,8 @@ func renameCommand() *command.Command {
 			if err != nil {
 				return err
 			}
-			if m, err = client.Rename(ctx, m.ID, c.Arg(1)); err != nil {
+			if m, err = Rename(ctx, p, client, m.ID, c.Arg(1)); err != nil {
 				return err
-			}
-			// Commands find a link by the name of its machine, so the link needs the new name too.
-			if err := p.UpdateLink(ctx, m.ID, func(l *operator.Link) { l.Name = c.Arg(1) }); err != nil {
-				return err
-			}
-			if a, err := p.Address(m.ID); err == nil && a.Name != "" {
-				a.Name = c.Arg(1)
-				if err := p.KeepAddress(m.ID, a); err != nil {
-					return err
-				}
 			}
 			for _, other := range Namesakes(ctx, client, KnownLinks(p), m.ID, m.Name) {
 				c.Notef("fleet: %s", other.Advice())
@@ -153,6 +143,23 @@ func renameCommand() *command.Command {
 			}
 			return describe(c.Stdout, m)
 		}}
+}
+
+// Rename renames a machine at the plane. It also renames the machine's link and its address for orders,
+// because commands find these by name.
+func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+	m, err := client.Rename(ctx, id, name)
+	if err != nil {
+		return m, err
+	}
+	if err := p.UpdateLink(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
+		return m, err
+	}
+	if a, err := p.Address(id); err == nil && a.Name != "" {
+		a.Name = name
+		return m, p.KeepAddress(id, a)
+	}
+	return m, nil
 }
 
 func labelCommand() *command.Command {

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"net"
 	"path"
@@ -23,13 +21,18 @@ import (
 )
 
 func cpCommand(reach Reach) *command.Command {
-	return &command.Command{Name: "cp", Group: groupReach, Args: "SRC DST", Summary: "copy files to, from and between machines",
+	return &command.Command{Name: "cp", Group: groupReach, Args: "SRC… DST", Summary: "copy files to, from and between machines",
 		Help: `SRC and DST are MACHINE:PATH or a local path. At least one must be on a machine. On a
 machine, a relative path starts in the account's home directory, and MACHINE: is that
 directory. Write ./ before a local path that has a colon before the first slash.
 
 If DST is a directory, the copy goes into it under the last name of SRC. Otherwise DST is
 the name of the copy. If SRC ends with /., the contents of the directory are copied.
+Several sources need an existing directory as DST.
+
+With a selector or --all, DST is :PATH, and every selected machine gets the copy:
+
+  fleet cp -l env=prod app.conf :etc/
 
 New files and directories get the times of SRC, and its permissions without setuid, setgid
 and sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet
@@ -38,29 +41,17 @@ file appears whole or not at all.
 
 If the connection is lost, fleet connects again and continues. If you interrupt the copy of
 a large file, the same command continues it later.`,
-		Min: 2, Max: 2,
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "r", Aliases: []string{"recursive"}, Usage: "copy directories with all their contents"}),
-		Run: func(ctx context.Context, c *command.Call) error {
-			src, dst := parsePlace(c.Arg(0)), parsePlace(c.Arg(1))
-			if src.machine == "" && dst.machine == "" {
-				return fault.Usagef("neither %q nor %q is on a machine", c.Arg(0), c.Arg(1)).WithHint("write MACHINE:PATH for a file on a machine")
-			}
-			if err := checkPlaces(src, dst, c.Bool("r")); err != nil {
-				return err
-			}
-			return openPlace(ctx, c, reach, src, func() error {
-				return openPlace(ctx, c, reach, dst, func() error {
-					return runCopy(ctx, c, src, dst)
-				})
-			})
-		}}
+		Min: 2, Max: -1,
+		Flags: append(append(command.JSONFlags(true), workspacePathFlag(),
+			&ufcli.BoolFlag{Name: "r", Aliases: []string{"recursive"}, Usage: "copy directories with all their contents"}), copySpec.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, reach) }}
 }
 
 // checkPlaces checks the arguments and the local files before fleet connects to a machine.
 func checkPlaces(src, dst *copyPlace, recursive bool) error {
 	for _, p := range []*copyPlace{src, dst} {
 		if p.machine != "" {
-			if err := fanout.CheckWord(p.machine); err != nil {
+			if err := fanout.CheckWord(p.machine); err != nil && !strings.HasPrefix(p.word, ":") {
 				return err
 			}
 		} else if p.path == "" {
@@ -104,10 +95,10 @@ type copyPlace struct {
 	machine string // "" for a local path
 	path    string
 
-	target Target
-	client *agentclient.Client
-	id     string // the ID in wire.TreeRequest; each end has its own, because both can be on the same machine
-	as     string // wire.TreeInside or wire.TreeNamed, from the answer to the first attempt; "" before that
+	copyAgent
+	at string // the path with -w applied
+	id string // the ID in wire.TreeRequest; each end has its own, because both can be on the same machine
+	as string // wire.TreeInside or wire.TreeNamed, from the answer to the first attempt; "" before that
 }
 
 // parsePlace distinguishes MACHINE:PATH from a local path, as scp does.
@@ -131,26 +122,10 @@ func (p *copyPlace) base() string {
 	}
 }
 
-func openPlace(ctx context.Context, c *command.Call, reach Reach, p *copyPlace, do func() error) error {
-	if p.machine == "" {
-		return do()
-	}
-	m, err := reach.Find(ctx, c, p.machine)
-	if err != nil {
-		return err
-	}
-	return opened(ctx, fanout.Alone(c, m), reach, func(_ *fanout.One, t Target, a *agentclient.Client) error {
-		id := make([]byte, 16)
-		rand.Read(id)
-		p.target, p.client, p.id = t, a, hex.EncodeToString(id)
-		return do()
-	})
-}
-
 // maxProblems limits how many problems the JSON output lists.
 const maxProblems = 1000
 
-// copyRun is one `fleet cp`.
+// copyRun is the copy of one source.
 type copyRun struct {
 	call     *command.Call
 	src, dst *copyPlace
@@ -162,35 +137,6 @@ type copyRun struct {
 	said     map[wire.CopyProblem]bool // problems that this or an earlier attempt has printed
 	reached  int64                     // the progress of this attempt: copied files plus copied bytes
 	furthest int64                     // the most progress that an earlier attempt has made
-}
-
-func runCopy(ctx context.Context, c *command.Call, src, dst *copyPlace) error {
-	r := &copyRun{call: c, src: src, dst: dst, problems: []wire.CopyProblem{}, said: map[wire.CopyProblem]bool{}, show: newCopyProgress(c)}
-	began := time.Now()
-	result, err := r.attempts(ctx)
-	r.show.done()
-	if err != nil {
-		return err
-	}
-	if r.failed == 1 && result.Files+result.Directories+result.Links == 0 {
-		p := r.problems[0] // there was only one file to copy, and this is why it was not copied
-		err := agentclient.Refusal(wire.ErrorDetail{Code: p.Code, Message: p.Message})
-		if c.WantsJSON() {
-			return err
-		}
-		return &command.Exit{Status: fault.Of(err).Exit} // trouble() has already printed the message
-	}
-	if c.WantsJSON() {
-		if err := c.Print(wire.Copy{Schema: wire.SchemaCopy, Source: wire.Bytes(src.word), Destination: wire.Bytes(dst.word),
-			Files: result.Files, Directories: result.Directories, Symlinks: result.Links, Bytes: result.Bytes, KeptBytes: result.Kept,
-			Failed: r.failed, Problems: r.problems, ElapsedS: time.Since(began).Seconds()}); err != nil {
-			return err
-		}
-	}
-	if r.failed > 0 {
-		return fault.New(fault.Partial, "partial", "%d of %d files and directories were not copied", r.failed, r.failed+result.Files+result.Directories+result.Links)
-	}
-	return nil
 }
 
 // uselessTries is the number of attempts without progress, one after the other, after which fleet
@@ -266,7 +212,7 @@ type carrier interface {
 func (r *copyRun) attempt(ctx context.Context, again bool) (_ tree.Result, begun bool, err error) {
 	recursive := r.call.Bool("r")
 	ask := func(p *copyPlace, op, base string) wire.TreeRequest {
-		return wire.TreeRequest{Op: op, ID: p.id, Path: wire.Bytes(p.path), Base: wire.Bytes(base),
+		return wire.TreeRequest{Op: op, ID: p.id, Path: wire.Bytes(p.at), Base: wire.Bytes(base),
 			As: p.as, From: r.src.id, Recursive: recursive, Again: again}
 	}
 	c := agentclient.Copy{Trouble: r.trouble, Progress: r.progress}

@@ -47,7 +47,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				way := &cutCarrier{reaches: x.reaches}
 				r := &copyRun{call: &command.Call{Context: flags(t), Stderr: command.NewText(io.Discard)}, show: &copyProgress{},
-					src: &copyPlace{machine: "box", target: way}, dst: &copyPlace{path: t.TempDir()}}
+					src: &copyPlace{machine: "box", copyAgent: copyAgent{target: way}}, dst: &copyPlace{path: t.TempDir()}}
 				_, err := r.attempts(t.Context())
 				if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || way.attempts != x.attempts {
 					t.Errorf("%d attempts: %v", way.attempts, err)

@@ -41,7 +41,7 @@ type Reach struct {
 // DataPath returns the commands that connect to the agent of a machine.
 func DataPath(reach Reach) []*command.Command {
 	return []*command.Command{
-		execCommand(reach), shellCommand(reach), sessionsCommand(reach), attachCommand(reach), killCommand(reach),
+		execCommand(reach), shellCommand(reach), rshCommand(reach), sessionsCommand(reach), attachCommand(reach), killCommand(reach),
 		agentLogsCommand(reach), cpCommand(reach), fileCommand(reach), forwardCommand(reach), workspaceCommand(reach),
 		stopCommand(reach), startCommand(reach), restartCommand(reach),
 		drainCommand(reach), undrainCommand(reach), probeCommand(reach), orderCommand(reach),

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,8 @@ any more, as in a pipe to head.
 
 With several machines, each line of output starts with the machine's name, and the exit code
 is 3 if some failed. The first interrupt is passed to the command on every machine, and fleet
-starts no further machine. The second interrupt leaves the commands running.
+starts no further machine. The second interrupt leaves the commands running. With -i, fleet
+first reads all input, up to 64 MiB, and then gives it to every machine.
 
 With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
 it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
@@ -71,8 +73,17 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			if err != nil {
 				return err
 			}
+			var input []byte
+			if sel.Many() && req.Stdin && len(machines) > 0 && !c.Bool("dry-run") {
+				if input, err = sharedInput(c); err != nil {
+					return err
+				}
+			}
 			return sel.Each(ctx, c, machines, reached(reach, func(ctx context.Context, o *fanout.One, t Target, a *agentclient.Client) (fanout.Outcome, error) {
-				return execOn(ctx, reach.Behalf, o, t, a, *req)
+				if sel.Many() {
+					o.Stdin = bytes.NewReader(input)
+				}
+				return execOn(showPrepare(ctx, c, o), reach.Behalf, o, t, a, *req)
 			}), nil)
 		}}
 }
@@ -88,8 +99,6 @@ func checkExec(c *command.Call, many bool) error {
 		return fault.Usagef("-A and --detach exclude each other")
 	case many && c.Bool("t"):
 		return fault.Usagef("-t works with a single machine only")
-	case many && c.Bool("i"):
-		return fault.Usagef("-i works with a single machine only")
 	case c.Bool("t") && c.Bool("jsonl"):
 		return fault.Usagef("-t and --jsonl exclude each other")
 	case many && c.Bool("json") && !c.Bool("detach"):
@@ -303,7 +312,7 @@ func shellCommand(reach Reach) *command.Command {
 						return nil, err
 					}
 					defer stop()
-					_, exit, err := a.Run(ctx, req, at)
+					_, exit, err := a.Run(showPrepare(ctx, c, o), req, at)
 					return exit, err
 				})
 			})

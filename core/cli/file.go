@@ -22,8 +22,9 @@ import (
 
 func fileCommand(reach Reach) *command.Command {
 	match := &ufcli.StringFlag{Name: "if-match", Usage: "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"}
-	return &command.Command{Name: "file", Group: groupReach, Summary: "read and write the files of a machine",
-		Help: "A relative path, or one with ~/, starts in the account's home directory. A file is written completely or not at " +
+	group := &command.Command{Name: "file", Group: groupReach, Summary: "read and write the files of a machine",
+		Help: "A relative path, or one with ~/, starts in the account's home directory. With -w, a relative path starts in the workspace. " +
+			"A file is written completely or not at " +
 			"all: after an interruption or on a full disk, it keeps its old content.",
 		Sub: []*command.Command{
 			{Name: "ls", Args: "MACHINE:[PATH]", Summary: "list a directory, or show the attributes of a file", Min: 1, Max: 1,
@@ -51,6 +52,10 @@ func fileCommand(reach Reach) *command.Command {
 				Run:   onPath(reach, checkMatch, fileRm)},
 			fileWatchCommand(reach),
 		}}
+	for _, cmd := range group.Sub {
+		cmd.Flags = append(cmd.Flags, workspacePathFlag())
+	}
+	return group
 }
 
 // fileDeed is the work of a command on one path of a machine.
@@ -69,7 +74,7 @@ func onPath(reach Reach, check func(c *command.Call, path string) error, do file
 			}
 			return f.WithHint("write MACHINE:PATH, such as %s", command.Quote("box:"+word))
 		}
-		if err := fanout.CheckWord(machine); err != nil {
+		if err := cmp.Or(fanout.CheckWord(machine), checkWorkspaceFlag(c)); err != nil {
 			return err
 		}
 		if check != nil {
@@ -82,6 +87,10 @@ func onPath(reach Reach, check func(c *command.Call, path string) error, do file
 			return err
 		}
 		return opened(ctx, fanout.Alone(c, m), reach, func(_ *fanout.One, _ Target, a *agentclient.Client) error {
+			path, err := inWorkspace(ctx, c, a, path)
+			if err != nil {
+				return err
+			}
 			return do(ctx, c, m, a, path)
 		})
 	}
@@ -218,7 +227,11 @@ func fileWrite(ctx context.Context, c *command.Call, _ fanout.Machine, a *agentc
 func fileRm(ctx context.Context, c *command.Call, _ fanout.Machine, a *agentclient.Client, path string) error {
 	err := a.Remove(ctx, path, c.String("if-match"), c.Bool("r"))
 	if f := fault.Of(err); err != nil && f.Code == wire.CodeNotEmpty {
-		return f.WithHint("fleet file rm -r %s removes it with all its contents", command.Quote(c.Arg(0)))
+		args := c.Args
+		if c.IsSet("w") {
+			args = []string{"-w", c.String("w"), c.Arg(0)}
+		}
+		return f.WithHint("fleet file rm -r %s removes it with all its contents", command.Quote(args...))
 	}
 	return err
 }

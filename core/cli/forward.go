@@ -26,7 +26,7 @@ import (
 
 func forwardCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "forward", Group: groupReach, Args: "MACHINE [[BIND:]PORT:]TARGET…",
-		Summary: "forward a local port to a port or socket of a machine",
+		Summary: "forward a local port to a machine, or the other way",
 		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
 machine, or agent. PORT is the local port. 0 means any free port, which fleet prints. Without
 PORT, both ports are the same. BIND is a local loopback address, by default 127.0.0.1. Every
@@ -41,15 +41,32 @@ The forward runs until you interrupt it. If the connection to the machine is los
 connections through the port are lost too. New connections reach the machine again. With
 --session, the forward ends when that session ends.
 
+With --reverse, PORT is on the machine's loopback interface, and TARGET is a loopback port or
+a UNIX socket of this computer. Every account on the machine can connect to the port. To admit
+only the machine's own account, give the path of a new socket instead of PORT:
+
+  fleet forward --reverse box 3000
+  fleet forward --reverse box '~/mcp.sock:3000'
+
 PORT:agent serves the agent's API to programs that cannot use its UNIX socket. Create a token
 of at least 32 characters and write it to the standard input of this command. Each request
 must then have the header "Authorization: Bearer TOKEN". All other requests, and all requests
 of browsers, are refused.`,
 		Min: 2, Max: -1, Flags: append(command.JSONFlags(false),
+			&ufcli.BoolFlag{Name: "reverse", Aliases: []string{"R"}, Usage: "listen on the machine, and connect to TARGET on this computer"},
 			&ufcli.StringFlag{Name: "session", Usage: "end when `SESSION` on the machine ends"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			var specs []forwardSpec
+			var reverse []reverseSpec
 			for _, word := range c.Args[1:] {
+				if c.Bool("reverse") {
+					s, err := parseReverse(word)
+					if err != nil {
+						return err
+					}
+					reverse = append(reverse, s)
+					continue
+				}
 				s, err := parseForward(word)
 				if err != nil {
 					return err
@@ -77,7 +94,7 @@ of browsers, are refused.`,
 				if toAgent {
 					port = newAgentPort(t, caller)
 				}
-				return forwardAll(ctx, o, a, specs, port)
+				return forwardAll(ctx, o, a, specs, reverse, port)
 			})
 		}}
 }
@@ -167,9 +184,9 @@ const (
 	forwardIn = 30 * time.Second
 )
 
-// forwardAll opens a local port for each element of specs, and forwards connections until the
+// forwardAll opens a listener for each element of specs and reverse, and forwards connections until the
 // context ends. With --session, it also ends when that session ends.
-func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs []forwardSpec, port *agentPort) error {
+func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs []forwardSpec, reverse []reverseSpec, port *agentPort) error {
 	c := o.Call
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -209,6 +226,11 @@ func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs
 			f.accept(ctx, l, specs[i].target)
 		})
 		if err := f.say(l, specs[i].target, o.Machine.ID); err != nil {
+			return err
+		}
+	}
+	for _, s := range reverse {
+		if err := f.reverse(ctx, s, o.Machine.ID, cancel); err != nil {
 			return err
 		}
 	}
@@ -269,18 +291,18 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 		}
 		f.wg.Go(func() {
 			defer func() { <-f.slots }()
-			f.pass(ctx, conn, target)
+			f.pass(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
 		})
 	}
 }
 
 // pass forwards one connection.
-func (f *forwarding) pass(ctx context.Context, conn net.Conn, target string) {
+func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	defer conn.Close()
 	dialing, cancel := context.WithTimeout(ctx, forwardIn)
-	far, err := f.client.Forward(dialing, target)
+	far, err := dial(dialing)
 	cancel()
 	if err != nil {
 		if ctx.Err() == nil {

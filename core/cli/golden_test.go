@@ -31,7 +31,7 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 		"label-many": "label --all tier=gold", "label-many-jsonl": "label -l env=prod tier=gold --jsonl", "label-many-usage": "label --all",
 		"wait-many": "wait --all --for ready --timeout 10ms", "wait-many-json": "wait -l env=prod --for ready --json",
 		"exec-many-unlinked": "exec -l env=prod -- true", "exec-many-unlinked-jsonl": "exec --all --jsonl --parallel 1 -- true",
-		"exec-many-input": "exec --all -i -- cat", "exec-many-terminal": "exec --all -t -- top", "exec-many-json": "exec --all --json -- true",
+		"exec-many-terminal": "exec --all -t -- top", "exec-many-json": "exec --all --json -- true",
 		"exec-missing": "exec -- true", "stop-dry-run": "stop --all --dry-run", "shell-many": "shell --all", "show-many": "show -l env=prod",
 		"rotate": "rotate web-1", "rotate-json": "rotate web-1 --json", "rotate-wait": "rotate web-1 --wait", "rotate-wait-json": "rotate web-1 --wait --json",
 		"rotate-many": "rotate --all", "rotate-many-json": "rotate web-1 " + idNew + " --json", "rotate-wait-many": "rotate --all --wait --timeout 300ms",

@@ -87,7 +87,11 @@ func withoutEffect(flags []ufcli.Flag) []ufcli.Flag {
 func trustCommand() *command.Command {
 	return &command.Command{Name: "trust", Group: groupMachine, Args: "HOST", Summary: "pin the host key of an SSH server", Min: 1, Max: 1,
 		Help: `fleet connects, shows the host key, and pins it when you confirm it: at the prompt,
-with --fingerprint, or with --trust. The new pin replaces the old one.
+with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
+log in to HOST.
+
+Here and in install, test and ssh-config, HOST can be the name of a linked machine, unless
+your SSH configuration has a host of that name. ssh://NAME never means a machine.
 
 A pin belongs to a host, its port, and the jump hosts on the way to it. fleet first
 asks you to confirm the keys of jump hosts that are not pinned yet. To pin the new key
@@ -139,7 +143,9 @@ with --yes, --json or --hosts.
 
 With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME]
 [label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
-Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.`,
+Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.
+A machine that is already admitted gets the name and the labels of its line. Its other
+labels stay.`,
 		Flags: append(proxyflag.With(flags),
 			&ufcli.StringFlag{Name: "name", Usage: machineNameUsage},
 			&ufcli.StringSliceFlag{Name: "label", Usage: machineLabelUsage},
@@ -152,7 +158,7 @@ Without --json, the results are lines of text on a terminal and JSON Lines elsew
 			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
 			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
 			&ufcli.IntFlag{Name: "max-failed", Usage: "with --hosts, start no more installs after `N` failures; 0 means no limit"},
-			&ufcli.BoolFlag{Name: "dry-run", Usage: "with --hosts, only list the hosts"})}
+			&ufcli.BoolFlag{Name: "dry-run", Usage: "with --hosts, only list the hosts, and the names and labels that would change"})}
 }
 
 const (
@@ -242,11 +248,15 @@ its own programs, and in /usr/lib/fleet/plugins, but never in PATH. Other users 
 be able to write to a plugin or to a directory above it.
 
 fleet runs its own plugins if they match the file plugins.lock beside its programs. It
-runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.`,
+runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
+
+PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list every searched path, and why a file was accepted or rejected", Flags: command.JSONFlags(false)},
-			{Name: "install", Args: "FILE", Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
-			{Name: "rm", Args: "PLUGIN", Summary: "remove a vendor's plugin", Min: 1, Max: 1},
+			{Name: "install", Args: "FILE", Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256", Min: 1, Max: 1,
+				Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "system", Usage: "install for all users of this computer; needs root"})},
+			{Name: "rm", Args: "PLUGIN", Summary: "remove a vendor's plugin", Min: 1, Max: 1,
+				Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "system", Usage: "remove a plugin that is installed for all users; needs root"}}},
 			{Name: "describe", Args: "PLUGIN|FILE", Summary: "show what a plugin reports about itself", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
 			{Name: "test", Args: "PLUGIN|FILE", Summary: "run the conformance suite on a plugin", Min: 1, Max: 1,
 				Help: `Without --host, the plugin runs against this computer and changes nothing. The exit
@@ -275,7 +285,7 @@ func artifactCommand(version string) *command.Command {
 					&ufcli.StringFlag{Name: "arch", Usage: "`GOARCH` of the programs: amd64 or arm64", Required: true},
 					&ufcli.StringFlag{Name: "as", Usage: "`VERSION` of the artifact", Value: version},
 					&ufcli.StringFlag{Name: "out", Usage: "`DIR` to write to", Value: "artifacts"},
-					&ufcli.StringSliceFlag{Name: "with", Usage: "add a vendor's probe plugin `FILE`; may be given more than once"},
+					&ufcli.StringSliceFlag{Name: "with", Usage: "add a vendor's probe or service manager `FILE`; may be given more than once"},
 					&ufcli.StringFlag{Name: "sign-key", Usage: "sign with the private key `FILE`", EnvVars: []string{"FLEET_SIGN_KEY"}, Required: true})},
 			{Name: "bundle", Summary: "write one file that enrolls or updates a machine without SSH",
 				Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public

@@ -29,7 +29,11 @@ that fleet ignores on standard error.`,
 func sshConfig(ctx context.Context, c *command.Call) error {
 	flags := operator.SSHOptionsAsGiven(c)
 	flags.User = c.String("l")
-	conf, err := operator.SSHResolver(c.Getenv).Inspect(ctx, strings.TrimSpace(c.Arg(0)), flags)
+	h, err := operator.FindHost(ctx, c, strings.TrimSpace(c.Arg(0)), flags)
+	if err != nil {
+		return err
+	}
+	conf, err := operator.SSHResolver(c.Getenv).Inspect(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return err
 	}

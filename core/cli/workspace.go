@@ -62,10 +62,7 @@ FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed
 						})
 					})
 				}},
-			{Name: "ls", Args: "MACHINE", Summary: "list a machine's workspaces", Min: 1, Max: 1, Flags: command.JSONFlags(true),
-				Run: func(ctx context.Context, c *command.Call) error {
-					return with(ctx, c, reach, func(_ *fanout.One, _ Target, a *agentclient.Client) error { return listWorkspaces(ctx, c, a) })
-				}},
+			workspaceListCommand(reach),
 			{Name: "show", Args: "MACHINE NAME", Summary: "show a workspace", Min: 2, Max: 2, Flags: command.JSONFlags(false),
 				Run: func(ctx context.Context, c *command.Call) error {
 					if err := wire.CheckWorkspaceName(c.Arg(1)); err != nil {
@@ -238,43 +235,6 @@ func repoName(url string) string {
 		url = url[i+1:]
 	}
 	return strings.TrimSuffix(path.Base(url), ".git")
-}
-
-func listWorkspaces(ctx context.Context, c *command.Call, a *agentclient.Client) error {
-	list, err := a.Workspaces(ctx)
-	if err != nil {
-		return err
-	}
-	switch {
-	case c.Bool("json"):
-		return c.Print(list)
-	case c.Bool("jsonl"):
-		for _, w := range list.Workspaces {
-			w.Schema = wire.SchemaWorkspace
-			if err := c.Print(w); err != nil {
-				return err
-			}
-		}
-		return nil
-	case len(list.Workspaces) == 0:
-		c.Notef("no workspaces")
-		return nil
-	}
-	g := &grid{head: []string{"WORKSPACE", "SESSIONS", "REPOSITORY", "BRANCH", "PATH"}, flex: []int{2, 4}}
-	for _, w := range list.Workspaces {
-		repo, branch := "-", "-"
-		if len(w.Repos) > 0 {
-			repo = w.Repos[0].URL
-			if len(w.Repos) > 1 {
-				repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
-			}
-			if b := w.Repos[0].Branch; b != "" {
-				branch = b
-			}
-		}
-		g.add(words(w.Name, fmt.Sprint(w.Sessions), repo, branch, w.Path)...)
-	}
-	return g.write(screenOf(c))
 }
 
 func showWorkspace(c *command.Call, w *wire.Workspace) error {

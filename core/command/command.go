@@ -57,6 +57,7 @@ type Rest int
 const (
 	RestJoined   Rest = iota // the words after `--` are additional arguments
 	RestRequired             // the words after `--` are the command to run on the machine; at least one is required
+	RestFollows              // as in ssh, the command to run begins at the first word after the arguments that is not a flag
 )
 
 // Command is one command, or a group of commands when Sub is set.
@@ -164,7 +165,7 @@ type Call struct {
 	Typing func()
 
 	Args  []string // the arguments without flags
-	Rest  []string // the words after `--`, if the command has RestRequired
+	Rest  []string // the command to run, with RestRequired or RestFollows
 	Usage string   // the usage line of the command
 
 	dir    string

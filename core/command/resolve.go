@@ -17,7 +17,7 @@ type invocation struct {
 	flags   []cli.Flag // the flags that the command accepts
 	normal  []string   // the given flags as --name=value or --name, in order
 	args    []string
-	rest    []string // the words after `--`, if the command has RestRequired
+	rest    []string // the command to run, with RestRequired or RestFollows
 	raw     []string // all words after the command's name, if the command has Raw
 	json    bool     // print errors as JSON documents
 	help    bool
@@ -90,6 +90,10 @@ func (a *App) resolve(line []string) (*invocation, error) {
 	for len(args) > 0 {
 		word := args[0]
 		switch {
+		case word == "--" && inv.leaf.Rest == RestFollows:
+			end := min(1+inv.leaf.Max-len(inv.args), len(args))
+			inv.args, inv.rest = append(inv.args, args[1:end]...), args[end:]
+			return inv, nil
 		case word == "--":
 			if inv.leaf.Rest == RestRequired {
 				inv.rest = args[1:]
@@ -106,6 +110,9 @@ func (a *App) resolve(line []string) (*invocation, error) {
 				return inv, a.flagError(inv, err)
 			}
 			args = args[n:]
+		case inv.leaf.Rest == RestFollows && len(inv.args) == inv.leaf.Max:
+			inv.rest = args
+			return inv, nil
 		case inv.leaf.Rest == RestRequired && len(inv.args) >= inv.most() && !slices.Contains(args, "--"):
 			at := len(line) - len(args)
 			return inv, fault.Usagef("`--` is missing before the command to run").

@@ -64,9 +64,11 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 	defer cancel()
 	var last error
 	var lost time.Time // when agentd first reported that it has no working credential
+	answered := false
 	wait := 20 * time.Millisecond
 	for {
 		id, why, err := r.askAgent(ctx)
+		answered = answered || err == nil
 		// If this install has just written a credential, agentd needs a moment to read it. So a
 		// missing credential is an error only if this install wrote none.
 		if none := id.Credential == wire.CredentialMissing || id.Credential == wire.CredentialBehind; err != nil || !none || !r.secret.Empty() {
@@ -90,6 +92,10 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 		}
 		select {
 		case <-ctx.Done():
+			// A service manager can report that the service runs while it restarts a failing agent again and again.
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) && !answered && r.manager != nil {
+				return id, fault.New(fault.NotYet, "no_check", "%s", r.agentService().Failure(ctx, "the agent does not answer: "+last.Error()))
+			}
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return id, fault.New(fault.NotYet, "no_check", "the agent runs, but the plane has not answered a check: %w", last).
 					WithHint("check that the machine can connect to %s, and then run this again; fleet install --proxy URL gives the machine a proxy", r.PlaneURL)
@@ -149,7 +155,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	err = r.Links.SaveLink(ctx, operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(),
 		Account: r.facts.User, DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(),
 		Artifact: r.version, Last: "ok", At: wire.TimeTextOf(time.Now()), Audience: id.OrderAudience})
-	if note := r.o.NotApplied(row); note != "" {
+	if note := r.o.notApplied(row); note != "" && !r.o.CallerRenames {
 		return false, row.Name + "; " + note, err
 	}
 	return false, row.Name, err
@@ -161,10 +167,10 @@ func (r *run) learnAddress(id wire.Identity) error {
 	return err
 }
 
-// NotApplied returns a note if the machine record has another name or other labels than
+// notApplied returns a note if the machine record has another name or other labels than
 // requested. An install sets the name and the labels only when it admits the machine. After
 // that, only people change them.
-func (o Options) NotApplied(row wire.Machine) string {
+func (o Options) notApplied(row wire.Machine) string {
 	var notes, labels []string
 	if o.Name != "" && o.Name != row.Name {
 		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))

@@ -115,6 +115,8 @@ type Options struct {
 	Scope   string // user | system | "" to choose automatically
 	Manager string // a plugin's name, or "auto"
 	Confirm ssh.Confirmation
+	// CallerRenames means that the caller applies Name and Labels to a machine that is admitted already.
+	CallerRenames bool
 	// StatementSigners are the public keys whose signed statements the machine accepts. They replace
 	// the machine's current keys. If StatementSigners is empty, newSigners decides which keys the
 	// machine accepts.

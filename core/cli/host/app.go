@@ -47,14 +47,14 @@ var functions = map[string]function{
 	"host audience": runAudience, "order submit": runOrderSubmit,
 	"proxy show": runProxyShow, "proxy set": runProxySet,
 	"signers ls": runSignersList, "signers add": runSignersAdd, "signers rm": runSignersRemove,
-	"plugin ls": runPluginList, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
+	"plugin ls":       runPluginList,
 	"plugin describe": runPluginDescribe, "plugin test": runPluginTest,
 	"artifact bundle": runArtifactBundle, "artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
 }
 
-// bare is like functions, for the commands that do not use the person's directories.
+// bare is like functions, for the commands that can run without the person's directories.
 var bare = map[string]func(ctx context.Context, b Build, c *command.Call) error{
-	"plugin relay": runPluginRelay, "artifact build": runArtifactBuild,
+	"plugin relay": runPluginRelay, "artifact build": runArtifactBuild, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
 }
 
 // attach returns the commands of the table that have no function in package cli. It gives each of

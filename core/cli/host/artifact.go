@@ -130,7 +130,7 @@ type builtDoc struct {
 	Manifest string `json:"manifest"`
 }
 
-// onMachine reports whether a first-party plugin runs on machines. Transport plugins run only on
+// onMachine reports whether a plugin runs on machines. Transport plugins run only on
 // workstations.
 func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 
@@ -149,6 +149,9 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 		entry, err := describeVendor(ctx, ask, v, platform, files[filepath.Base(v)])
 		if err != nil {
 			return nil, err
+		}
+		if _, taken := l.Get(entry.File); taken {
+			return nil, fault.Usagef("--with %s: the artifact already has a plugin with this name", v)
 		}
 		l = l.With(entry)
 	}
@@ -201,8 +204,8 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 			return e, fmt.Errorf("cannot pack artifact: %s: %w", path, err)
 		}
 	}
-	if d := e.Description; d.Kind != sdk.KindProbe || d.FileName() != e.File {
-		return e, fault.Usagef("%s describes itself as %s; --with needs a probe plugin whose file has the name that the plugin reports", path, d.FileName())
+	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
+		return e, fault.Usagef("%s describes itself as %s; --with needs a probe or service manager whose file has the name that the plugin reports", path, d.FileName())
 	}
 	return e, nil
 }

@@ -170,3 +170,8 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 func (e *env) plane() (*operator.Plane, *planeclient.Client, error) { return operator.Connect(e.call) }
 
 func (e *env) sshFlags() sshconfig.Flags { return operator.SSHOptions(e.call) }
+
+// findHost interprets a HOST argument, which can be the name of a machine.
+func (e *env) findHost(ctx context.Context, word string) (operator.Host, error) {
+	return operator.FindHost(ctx, e.call, word, e.sshFlags())
+}

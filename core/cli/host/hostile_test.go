@@ -48,6 +48,7 @@ var hostileLines = map[string]string{
 	"rotate": "rotate " + evilID, "rotate gate": "rotate gate --status", "rotate url": "rotate url --status", "rotate ca": "rotate ca --status",
 	"drill rotate": "drill rotate --timeout 1ms", "transfer": "transfer " + evilID + " --to mo", "delete": "delete " + evilID,
 	"exec": "exec " + evilID + " --detach -- true", "shell": "shell " + evilID, "attach": "attach " + evilID + " s_aaaaaaaaaa", "kill": "kill " + evilID + " s_aaaaaaaaaa",
+	"rsh":      "rsh " + evilID + " true",
 	"sessions": "sessions " + evilID, "logs": "logs " + evilID, "cp": "cp " + evilID + ":x $OUT", "forward": "forward " + evilID + " 0:80 --session s_aaaaaaaaaa",
 	"file ls": "file ls " + evilID + ":x", "file cat": "file cat " + evilID + ":x", "file write": "file write " + evilID + ":x", "file rm": "file rm " + evilID + ":x",
 	"file watch":       "file watch " + evilID + ":",

@@ -3,16 +3,45 @@ package host
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/catalog"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-func runPluginRemove(_ context.Context, e *env, c *command.Call) error {
-	return e.catalog.Remove(c.Arg(0))
+// catalogToChange returns the person's plugins or, with --system, those of all users.
+func catalogToChange(b Build, c *command.Call) (*catalog.Catalog, error) {
+	if !c.Bool("system") {
+		e, err := newEnv(b, c)
+		if err != nil {
+			return nil, err
+		}
+		return e.catalog, nil
+	}
+	if os.Geteuid() != 0 {
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change the plugins of all users").
+			WithHint("sudo %s --system", command.Quote(c.Without("system")...))
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find the directory of fleet: %w", err)
+	}
+	plugins := catalog.ForSystem(self, catalog.SystemDir)
+	plugins.Version = b.Version
+	return plugins, nil
+}
+
+func runPluginRemove(_ context.Context, b Build, c *command.Call) error {
+	plugins, err := catalogToChange(b, c)
+	if err != nil {
+		return err
+	}
+	return plugins.Remove(c.Arg(0))
 }
 
 func runPluginList(_ context.Context, e *env, c *command.Call) error {
@@ -41,8 +70,12 @@ func runPluginList(_ context.Context, e *env, c *command.Call) error {
 	return c.Stdout.Columns(rows)
 }
 
-func runPluginInstall(ctx context.Context, e *env, c *command.Call) error {
-	p, err := e.catalog.Install(ctx, c.Arg(0))
+func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
+	plugins, err := catalogToChange(b, c)
+	if err != nil {
+		return err
+	}
+	p, err := plugins.Install(ctx, c.Arg(0))
 	if err != nil {
 		return err
 	}

@@ -56,6 +56,11 @@ func (e *env) testHere(ctx context.Context, path string) (catalog.TestDoc, error
 
 // testThere tests a plugin on a machine over SSH.
 func (e *env) testThere(ctx context.Context, path string, o install.Options) (catalog.TestDoc, error) {
+	h, err := e.findHost(ctx, o.Host)
+	if err != nil {
+		return catalog.TestDoc{}, err
+	}
+	o.Host, o.SSH = h.Destination, h.Flags
 	in, err := e.installer(nil, nil)
 	if err != nil {
 		return catalog.TestDoc{}, err
@@ -149,6 +154,9 @@ func (e *env) printTest(doc catalog.TestDoc) error {
 	}
 	if failed > 0 {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
+	}
+	if doc.Host == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.call.WantsJSON() {
+		e.call.Notef("This test has started no service, so the plugin can still fail on a machine.\nhint: fleet plugin test %s --host HOST", command.Quote(e.call.Arg(0)))
 	}
 	return nil
 }

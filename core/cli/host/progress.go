@@ -1,11 +1,9 @@
 package host
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -150,32 +148,5 @@ func (p *progress) ask(c *command.Call) func(context.Context, hostkey.SeenKey) (
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
 		p.done()
 		return question(ctx, m)
-	}
-}
-
-// askHostKey returns the function that shows a host key and its evidence, and asks the person
-// to confirm it.
-func askHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
-	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
-		what := ""
-		if m.Jump {
-			what = "jump host "
-		}
-		c.Stderr.Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
-		for _, e := range m.Evidence {
-			c.Stderr.Printf("  %s\n", e)
-		}
-		c.Stderr.Printf("Compare it with the key on the host. Is it right (yes/no)? ")
-		answer := make(chan string, 1)
-		go func() { // this goroutine ends when the person has typed a line, or when the program ends
-			line, _ := bufio.NewReader(c.Stdin).ReadString('\n')
-			answer <- strings.ToLower(strings.TrimSpace(line))
-		}()
-		select {
-		case a := <-answer:
-			return a == "yes", nil
-		case <-ctx.Done():
-			return false, ctx.Err()
-		}
 	}
 }

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
@@ -25,6 +25,10 @@ func runTest(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	h, err := e.findHost(ctx, destination(c))
+	if err != nil {
+		return err
+	}
 	in, err := e.installer(nil, nil)
 	if err != nil {
 		return err
@@ -37,7 +41,7 @@ func runTest(ctx context.Context, e *env, c *command.Call) error {
 			}
 		}
 	}
-	doc, err := in.Test(ctx, destination(c), operator.SSHOptions(c), by, c.String("scope"), e.runProbes)
+	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(c.String("scope"), h.Scope), e.runProbes)
 	if c.WantsJSON() {
 		if perr := c.Print(doc); perr != nil {
 			return perr

@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
@@ -19,7 +20,11 @@ func runTrust(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return e.trustHost(ctx, destination(c), by)
+	h, err := e.findHost(ctx, destination(c))
+	if err != nil {
+		return err
+	}
+	return e.trustHost(ctx, h, by)
 }
 
 // trustDoc is fleet.trust/v1.
@@ -58,7 +63,11 @@ func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 	if err := e.pins.Remove(ctx, hostkey.Place{Name: name, Chain: chain}); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
 		return err
 	}
-	place, err := e.placeOf(ctx, dest)
+	h, err := e.findHost(ctx, dest)
+	if err != nil {
+		return err
+	}
+	place, err := e.placeOf(ctx, h)
 	if err != nil {
 		return err
 	}
@@ -66,8 +75,8 @@ func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 }
 
 // placeOf returns the hostkey.Place under which the pin of a destination is stored.
-func (e *env) placeOf(ctx context.Context, dest string) (hostkey.Place, error) {
-	way, err := e.resolver.Chain(ctx, dest, e.sshFlags())
+func (e *env) placeOf(ctx context.Context, h operator.Host) (hostkey.Place, error) {
+	way, err := e.resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Place{}, err
 	}
@@ -75,14 +84,14 @@ func (e *env) placeOf(ctx context.Context, dest string) (hostkey.Place, error) {
 	return places[len(places)-1], nil
 }
 
-func (e *env) trustHost(ctx context.Context, dest string, by ssh.Confirmation) error {
+func (e *env) trustHost(ctx context.Context, h operator.Host, by ssh.Confirmation) error {
 	connector := e.connector()
 	if e.call.Interactive() && !e.call.WantsJSON() {
 		connector.Ask = askHostKey(e.call)
 	}
 	// The target's pins are ignored here, because the person is asked about the key that the
 	// target presents now. The keys of jump hosts must still match their pins.
-	place, err := e.placeOf(ctx, dest)
+	place, err := e.placeOf(ctx, h)
 	if err != nil {
 		return err
 	}
@@ -96,32 +105,31 @@ func (e *env) trustHost(ctx context.Context, dest string, by ssh.Confirmation) e
 			e.call.Stdout.Printf("pinned: %s %s\n", m.Place, hostkey.Describe(m.Key))
 		}
 	}
-	conn, err := connector.Connect(ctx, dest, e.sshFlags(), &by)
+	peer, err := connector.HostKey(ctx, h.Destination, h.Flags, by)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	if ok, err := hostkey.Check(place, old, conn.Key); ok && err == nil {
-		return e.trusted(conn, "already pinned")
+	if ok, err := hostkey.Check(place, old, peer.Key); ok && err == nil {
+		return e.trusted(peer, "already pinned")
 	}
-	how, err := connector.Decide(ctx, conn.SeenKey(), by)
+	how, err := connector.Decide(ctx, peer.SeenKey(), by)
 	if err != nil {
 		return err
 	}
-	if err := conn.Confirm(ctx, how); err != nil {
+	if err := peer.Confirm(ctx, how); err != nil {
 		return err
 	}
-	return e.trusted(conn, "pinned")
+	return e.trusted(peer, "pinned")
 }
 
-func (e *env) trusted(conn *ssh.Conn, what string) error {
+func (e *env) trusted(peer *ssh.Peer, what string) error {
 	if e.call.WantsJSON() {
-		pins, err := e.pins.Pins(conn.Place)
+		pins, err := e.pins.Pins(peer.Place)
 		if err != nil {
 			return err
 		}
-		return e.call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: conn.Place.Name, Chain: conn.Place.Chain, Keys: pins}}})
+		return e.call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.Place.Name, Chain: peer.Place.Chain, Keys: pins}}})
 	}
-	e.call.Stdout.Printf("%s: %s %s\n", what, conn.Place, hostkey.Describe(conn.Key))
+	e.call.Stdout.Printf("%s: %s %s\n", what, peer.Place, hostkey.Describe(peer.Key))
 	return nil
 }

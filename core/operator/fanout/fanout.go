@@ -31,6 +31,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
 )
 
 // DefaultParallel is the default of --parallel.
@@ -55,6 +56,8 @@ type Spec struct {
 	Cheap bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
+	// Previews means that Over calls the work in a dry run too. The work must then change nothing.
+	Previews bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
 }
@@ -96,6 +99,8 @@ type Outcome struct {
 	Exit int
 	// Status is the field status of the JSON result. Only some commands set it.
 	Status string
+	// Changes is the field changes of the JSON result.
+	Changes []wire.FieldChange
 	// Machine is set if the machine was not known before the work, as in an install.
 	Machine *Machine
 	// Printed means that the work has already printed its result.

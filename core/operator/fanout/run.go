@@ -45,7 +45,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, machines []Machine, do 
 	sel := &Selection{spec: s}
 	r := &run{sel: sel, call: c, results: make([]result, len(machines)), dry: c.Bool("dry-run"),
 		jsonl: c.Bool("jsonl") || !c.Bool("json") && !command.IsTerminal(c.Stdout)}
-	if r.dry {
+	if r.dry && !s.Previews {
 		do = sel.wouldDo
 	}
 	return r.all(ctx, machines, do)
@@ -114,7 +114,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do D
 }
 
 func (s *Selection) result(m Machine, what Outcome, err error) wire.Result {
-	r := wire.Result{Machine: m.ID, Name: m.Name, OK: err == nil && what.Exit == 0, Exit: what.Exit, Status: what.Status, Document: what.Document}
+	r := wire.Result{Machine: m.ID, Name: m.Name, OK: err == nil && what.Exit == 0, Exit: what.Exit, Status: what.Status, Document: what.Document, Changes: what.Changes}
 	if f := fault.Of(err); f != nil {
 		r.Exit = f.Exit
 		if s.spec.FailureExit != 0 && f.Exit != fault.Usage && f.Exit != fault.Interrupted {

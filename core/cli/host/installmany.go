@@ -1,0 +1,138 @@
+package host
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
+)
+
+// manyHosts describes an install for package fanout.
+var manyHosts = fanout.Spec{Does: "install", Previews: true}
+
+// hostsRun is one fleet install --hosts.
+//
+// A machine gets the name and the labels of its line only after the install has proved that the machine
+// is on that host (R5). A name or label that the line does not mention stays. A run that fails halfway
+// can be repeated.
+type hostsRun struct {
+	replacer
+	env    *env
+	byHost map[string][]operator.Link
+}
+
+// installMany installs on every host in the list and prints the results.
+func installMany(ctx context.Context, e *env, p *operator.Plane, client *planeclient.Client, hosts []install.Options) error {
+	todo := map[string]install.Options{}
+	var list []fanout.Machine
+	for _, one := range hosts {
+		one.CallerRenames = true
+		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
+		list = append(list, fanout.Machine{Name: one.Host})
+	}
+	r := hostsRun{replacer{plane: p, client: client, links: cli.KnownLinks(p)}, e, map[string][]operator.Link{}}
+	for _, l := range r.links {
+		r.byHost[l.Host] = append(r.byHost[l.Host], l)
+	}
+	return manyHosts.Over(ctx, e.call, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+		if at.Bool("dry-run") {
+			return r.preview(ctx, todo[at.Name])
+		}
+		return r.install(ctx, at, todo[at.Name])
+	})
+}
+
+func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+	in, err := r.env.installer(r.plane, r.client)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	doc, err := in.Install(ctx, o)
+	what := fanout.Outcome{Document: doc}
+	if err != nil {
+		return what, err
+	}
+	m := doc.Machine
+	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name) // a rename never deletes another machine
+	what.Changes, err = r.apply(ctx, m, o)
+	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)
+	if f := fault.Of(err); f != nil {
+		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
+	}
+	return what, r.settle(ctx, *m, o, at.Notef)
+}
+
+// apply gives m the name and the labels of its line. It returns the changes that it has made.
+func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+	name, labels := differences(*m, o)
+	if name != nil {
+		if _, err := cli.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
+			return nil, err
+		}
+		m.Name = o.Name
+	}
+	if labels != nil {
+		now, err := r.client.Label(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
+		if err != nil {
+			return name, err
+		}
+		m.Labels = now.Labels
+	}
+	return append(name, labels...), nil
+}
+
+// preview says what install would change. It connects to no host, so it knows only linked machines.
+func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcome, error) {
+	for _, l := range r.byHost[o.Host] {
+		flags, err := sshconfig.FlagsOf(l.SSHArgs)
+		flags.Identities = o.SSH.Identities // another key leads to the same machine
+		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || o.Scope != "" && o.Scope != l.Scope {
+			continue
+		}
+		m, err := r.client.Machine(ctx, l.Machine)
+		if err != nil && fault.Of(err).Exit == fault.NotFound {
+			continue
+		}
+		if err != nil {
+			return fanout.Outcome{}, err
+		}
+		changes := slices.Concat(differences(m, o))
+		return fanout.Outcome{Changes: changes, Words: "is " + m.Name + "; would repeat the install" + changeWords(" and change ", changes)}, nil
+	}
+	changes := slices.Concat(differences(wire.Machine{}, o))
+	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
+}
+
+// differences compares a machine with its line.
+func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
+	if o.Name != "" && o.Name != m.Name {
+		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.Name}}
+	}
+	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
+		if was, ok := m.Labels[k]; !ok || was != o.Labels[k] {
+			labels = append(labels, wire.FieldChange{Field: "label." + k, From: was, To: o.Labels[k]})
+		}
+	}
+	return name, labels
+}
+
+// changeWords lists the changes after an introduction. It returns "" if there are none.
+func changeWords(intro string, changes []wire.FieldChange) string {
+	var b strings.Builder
+	for _, c := range changes {
+		b.WriteString(intro + c.Field + "=" + c.To)
+		if intro = ", "; c.From != "" {
+			b.WriteString(" (was " + c.From + ")")
+		}
+	}
+	return b.String()
+}

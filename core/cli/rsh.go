@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"strings"
+
+	ufcli "github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+func rshCommand(reach Reach) *command.Command {
+	flags := []ufcli.Flag{
+		&ufcli.StringFlag{Name: "l", Usage: "fail unless the machine's account is `USER`"},
+		&ufcli.BoolFlag{Name: "n", Usage: "do not read standard input"},
+		&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal"},
+		&ufcli.BoolFlag{Name: "T", Usage: "never use a terminal"},
+		&ufcli.StringSliceFlag{Name: "o", Usage: "`OPTION` of ssh; only User and SendEnv have an effect"},
+		&ufcli.BoolFlag{Name: "G", Usage: "only check the arguments; git uses this flag to recognize ssh"},
+		forwardAgentFlag(), workspaceFlag(),
+	}
+	for _, name := range []string{"4", "6", "C", "q", "x"} {
+		flags = append(flags, &ufcli.BoolFlag{Name: name, Hidden: true})
+	}
+	return &command.Command{Name: "rsh", Group: groupReach, Args: "[USER@]MACHINE [CMD…]", Summary: "run a command as ssh does, for rsync and git",
+		Help: `fleet joins the words of CMD with spaces, and the account's shell runs that line. The command
+gets standard input. Without CMD, fleet starts the login shell. The exit codes are those of
+fleet exec.
+
+The link of the machine decides how fleet connects. fleet therefore ignores the flags -4, -6,
+-C, -q and -x of ssh, and refuses -p, -i, -F and -J.
+
+  rsync -a -e 'fleet rsh' site/ box:www/
+  GIT_SSH_COMMAND='fleet rsh' git clone box:src/app`,
+		Min: 1, Max: 1, Rest: command.RestFollows, FailureExit: fault.ExecFailure, Flags: flags,
+		Run: func(ctx context.Context, c *command.Call) error {
+			req, users := rshRequest(c)
+			word := c.Arg(0)
+			if at := strings.LastIndexByte(word, '@'); at >= 0 {
+				users, word = append(users, word[:at]), word[at+1:]
+			}
+			if err := fanout.CheckWord(word); err != nil {
+				return err
+			}
+			if err := checkWorkspaceFlag(c); err != nil || c.Bool("G") {
+				return err
+			}
+			m, err := reach.Find(ctx, c, word)
+			if err != nil {
+				return err
+			}
+			for _, user := range users {
+				if m.Link != nil && user != m.Link.Account {
+					return fault.Usagef("%s runs as the account %q, not %q", m.Label(), m.Link.Account, user).
+						WithHint("omit the user; each account is a machine of its own")
+				}
+			}
+			return opened(ctx, fanout.Alone(c, m), reach, func(o *fanout.One, t Target, a *agentclient.Client) error {
+				what, err := execOn(showPrepare(ctx, c, o), nil, o, t, a, req)
+				if err == nil && what.Exit != 0 {
+					return &command.Exit{Status: what.Exit}
+				}
+				return err
+			})
+		}}
+}
+
+// rshRequest returns the session that the command line asks for, and the users that its flags name.
+func rshRequest(c *command.Call) (req wire.SessionRequest, users []string) {
+	req = wire.SessionRequest{Shell: len(c.Rest) == 0, Stdin: !c.Bool("n"), Workspace: c.String("w"), Env: map[string]string{}}
+	if !req.Shell { // agents of every version set SHELL to the account's shell
+		req.Argv = []string{"/bin/sh", "-c", `exec "$SHELL" -c "$1"`, "sh", strings.Join(c.Rest, " ")}
+	}
+	if req.Stdin && !c.Bool("T") && (c.Bool("t") || req.Shell && command.IsTerminal(c.Stdin)) {
+		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
+	}
+	if c.IsSet("l") {
+		users = append(users, c.String("l"))
+	}
+	for _, option := range c.StringSlice("o") {
+		words := strings.FieldsFunc(option, func(r rune) bool { return strings.ContainsRune("= \t\"", r) })
+		switch {
+		case len(words) > 1 && strings.EqualFold(words[0], "User"):
+			users = append(users, strings.Join(words[1:], " "))
+		case len(words) > 1 && strings.EqualFold(words[0], "SendEnv"):
+			for _, name := range words[1:] {
+				if value := c.Getenv(name); value != "" {
+					req.Env[name] = value
+				}
+			}
+		case c.Bool("verbose"):
+			c.Notef("ignored: -o %s", option)
+		}
+	}
+	return req, users
+}

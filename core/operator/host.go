@@ -1,0 +1,57 @@
+package operator
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
+)
+
+// Host is the meaning of a HOST argument.
+type Host struct {
+	Destination string
+	Flags       sshconfig.Flags
+	Scope       string // the scope of the machine's service, if the argument names a machine
+}
+
+// FindHost interprets a HOST argument and the ssh flags of the command line. The exact name or ID of a
+// linked machine means its link. The argument stays an SSH destination if the SSH configuration has a host
+// of that name, or if a flag other than -i describes the connection. FindHost never asks the plane.
+func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (Host, error) {
+	typed, route := Host{Destination: word, Flags: flags}, flags
+	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
+		return typed, nil
+	}
+	p, err := DirsOf(c.Getenv).OpenPlane(c.String("plane"))
+	if err != nil {
+		return typed, nil // without a plane, there are no links
+	}
+	links, err := p.Links()
+	if err != nil {
+		return typed, err
+	}
+	l, found, ambiguous := FindLink(links, word, true)
+	if !found && ambiguous == nil {
+		return typed, nil
+	}
+	if named, err := SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
+		return typed, err
+	}
+	if ambiguous != nil {
+		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host of this name", word)
+	}
+	h := Host{Destination: l.Host, Scope: l.Scope}
+	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
+		return typed, err
+	}
+	if len(flags.Identities) > 0 {
+		h.Flags.Identities = flags.Identities
+	}
+	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.Flags.Args(), flags.Args())) {
+		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.Flags.Args()...)...))
+	}
+	return h, nil
+}
