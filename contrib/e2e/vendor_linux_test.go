@@ -80,6 +80,6 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		root.types("chmod o+w /usr/lib/fleet/plugins/vendors.lock", 0, "")
 		dana.types("/opt/fleet-host plugin ls", 1, "other accounts can write")
 		root.types("chmod o-w /usr/lib/fleet/plugins/vendors.lock; /opt/fleet-host plugin rm --system acme", 0, "")
-		dana.types("/opt/fleet-host plugin ls | grep /usr/lib/fleet/plugins/fleet-service-acme", 1, "")
+		dana.types("test -e /usr/lib/fleet/plugins", 1, "")
 	})
 }

@@ -7,11 +7,14 @@ import (
 	"time"
 )
 
-// flock locks the file at path, and creates it if necessary. If another process holds the lock,
+// flock locks a file or directory, and creates a missing file. If another process holds the lock,
 // flock waits, but not longer than the given time. The kernel releases the lock if the process
 // dies.
 func flock(path string, patience time.Duration) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if errors.Is(err, syscall.EISDIR) {
+		f, err = os.Open(path)
+	}
 	if err != nil {
 		return nil, err
 	}

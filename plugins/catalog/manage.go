@@ -323,7 +323,11 @@ func (c *Catalog) Remove(what string) error {
 // changeLock changes the person's plugins.lock. It holds a file lock, so that two processes
 // cannot overwrite each other's change.
 func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
-	unlock, err := flock(c.PersonLock+".lock", 10*time.Second)
+	guard := c.PersonLock + ".lock"
+	if c.public {
+		guard = c.InstallDir
+	}
+	unlock, err := flock(guard, 10*time.Second)
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
 	}
@@ -332,7 +336,11 @@ func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
 	if err != nil {
 		return err
 	}
-	if err := lock.Write(c.PersonLock, change(l)); err != nil {
+	if l = change(l); c.public && len(l.Plugins) == 0 { // the removal of a vendor's package must leave nothing
+		defer os.Remove(c.InstallDir) // this fails if the directory has other files, such as those of a running Install
+		return durable.Remove(c.PersonLock)
+	}
+	if err := lock.Write(c.PersonLock, l); err != nil {
 		return fmt.Errorf("cannot write %s: %w", c.PersonLock, err)
 	}
 	return nil
