@@ -33,8 +33,8 @@ type Params struct {
 	Chain string
 	// Args are the arguments of a `fleet trust` command for the host.
 	Args []string
-	// DialTimeout limits the Dial function. 0 means the configured ConnectTimeout, or 20
-	// seconds.
+	// DialTimeout is the time limit for the Dialer. If it is 0, the configured ConnectTimeout applies, or 20
+	// seconds by default.
 	DialTimeout time.Duration
 	// If IgnorePins is true, Dial connects to the host even if another key is pinned for it,
 	// because the person is about to replace that pin.
@@ -48,9 +48,10 @@ type Params struct {
 }
 
 const (
-	// dialTimeout limits connecting, and then the key exchange, if no ConnectTimeout is configured.
+	// dialTimeout is the default for ConnectTimeout. It applies separately to connecting and to the key
+	// exchange.
 	dialTimeout = 20 * time.Second
-	// handshakeTimeout limits the authentication. Some hardware keys wait for a touch.
+	// handshakeTimeout is the time limit for authentication. It leaves time to touch a hardware key.
 	handshakeTimeout = 60 * time.Second
 
 	keepaliveEvery   = 30 * time.Second
@@ -89,8 +90,8 @@ type Conn struct {
 	channels atomic.Int32 // channels to UNIX sockets that were opened so far
 }
 
-// Dial connects, compares the host key with the pins, and logs in. A key that is not
-// pinned yet is no error: see Pinned and Confirm.
+// Dial connects, compares the host key with the pins, and logs in. It also succeeds if no key is pinned yet;
+// see Pinned and Confirm.
 func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 	err = sshlogin.Retry(ctx, func() error {
 		c, err = dial(ctx, p)
@@ -174,8 +175,8 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		if keyErr != nil {
 			return nil, keyErr
 		}
-		// Report that the server hung up only if there is no other cause. A lost jump host and an
-		// ended context look the same here.
+		// A lost jump host or a canceled context also looks like a hang-up, so rule those out before blaming
+		// the server.
 		if hungUp := identified.HungUp(err); hungUp != nil && c.Lost() == nil && ctx.Err() == nil {
 			err = fault.New(fault.Unreachable, "hung_up", "the SSH server of %s accepts no login: %w", c.Config, hungUp).WithHint("%s", sshlogin.HungUpHint)
 		}
@@ -215,10 +216,10 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		r.conn, r.chans, r.reqs, r.err = ssh.NewClientConn(raw, net.JoinHostPort(c.Config.HostName, strconv.Itoa(c.Config.Port)), conf)
 		done <- r
 	}()
-	// As in ssh, ConnectTimeout covers the time until the key exchange. The login has a longer
-	// limit, because some hardware keys wait for a touch.
+	// As in ssh, ConnectTimeout covers the time until the key exchange. The login has a longer limit, because
+	// the person may have to touch a hardware key.
 	limit := dialTimeout
-	if c.Config.ProxyCommand != "" { // the command can wait for a person, such as for a login in a browser
+	if c.Config.ProxyCommand != "" { // the command may be interactive, for example with a browser login
 		limit = handshakeTimeout
 	}
 	if t := c.Config.ConnectTimeout; t > 0 {
@@ -268,7 +269,7 @@ func (c *Conn) explain(err error) error {
 	}
 }
 
-// Refused converts the error text of a handshake to the error for a login that the server refused.
+// Refused returns the error for a refused login, given the error text of the handshake.
 func (p *Peer) Refused(text string) error {
 	f := fault.New(fault.Unreachable, "auth_failed", "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
 	if strings.Contains(text, sshlogin.TooMany) {
@@ -349,11 +350,10 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 	return false
 }
 
-// endWith makes sure that an operation ends soon after its context has ended. Some calls of
-// x/crypto/ssh wait for the server and cannot be interrupted, for example while they open a channel
-// or start a program. After the end of the context, endWith waits as long as for the answer to a
-// keepalive. If the operation still runs then, endWith closes the connection. When the operation
-// has ended, the caller must call ended().
+// endWith makes sure that an operation ends soon after ctx is done. Some x/crypto/ssh calls, such as opening
+// a channel, wait for the server and cannot be interrupted. If the operation is still running one keepalive
+// timeout after ctx is done, endWith closes the connection. The caller must call ended() when the operation
+// returns.
 func (c *Conn) endWith(ctx context.Context) (ended func()) {
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {

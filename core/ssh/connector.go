@@ -21,9 +21,8 @@ type Connector struct {
 	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Ask asks the person whether a host key is correct. It is nil if there is nobody to ask.
 	Ask func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
-	// JumpKey is called for the host key of every jump host. The second argument says what
-	// confirmed the key. It is "" if the key was pinned before. The third argument is the error if
-	// the key was refused, and nil otherwise. JumpKey can be nil.
+	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
+	// and is empty if it was already pinned. err is set if the key was refused.
 	JumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Notef receives the messages that a person sees under -v.
 	Notef func(format string, args ...any)
@@ -32,8 +31,8 @@ type Connector struct {
 	Output io.Writer
 }
 
-// Confirmation has the options with which a person confirms host keys that are not pinned
-// yet. It applies to the target and to all jump hosts.
+// Confirmation holds the options for confirming new host keys. It applies to the target and to all jump
+// hosts.
 type Confirmation struct {
 	Fingerprints []hostkey.Fingerprint
 	Trust        string // "" | known_hosts | cert-authority
@@ -43,8 +42,8 @@ type Confirmation struct {
 	// If Replace is true, the target's pin is ignored, because the person is about to replace it.
 	// The keys of jump hosts are still compared with their pins.
 	Replace bool
-	// Command has the words of the command that the person can run again with
-	// --fingerprint. If it is empty, errors name fleet trust instead.
+	// Command is the command line that hints suggest running again with --fingerprint. If it is empty, hints
+	// suggest `fleet trust` instead.
 	Command []string
 
 	keyOnly bool // see Connector.HostKey

@@ -15,18 +15,17 @@ const (
 	TreeLane    = "lane" // adds a connection to a copy that already runs
 )
 
-// Values of the header HeaderTreeAs, in which a receiving agent reports where it writes the files.
-// If the client has to try again, it sends the same value in TreeRequest.As. Without it, the agent
-// could copy into a directory that the first attempt has created.
+// Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the
+// client sends the value back in TreeRequest.As. Otherwise the agent could nest the copy inside the directory
+// that the first attempt created.
 const (
 	TreeInside   = "inside" // the copy is in the directory Path and has the source's name
-	TreeNamed    = "named"  // the copy gets the path Path itself
+	TreeNamed    = "named"  // the copy is created at Path itself
 	HeaderTreeAs = "Fleet-Tree-As"
 )
 
-// TreeSumXXH64 asks for XXH64 checksums instead of SHA-256. Such a checksum is sent in 32 bytes
-// too: the eight bytes of XXH64, big-endian, and then 24 zero bytes. An agent that supports them
-// sets the header HeaderTreeSum in its answer. All other agents use SHA-256.
+// TreeSumXXH64 requests XXH64 checksums instead of SHA-256. Each is sent as eight big-endian bytes, followed
+// by 24 zero bytes. An agent that supports XXH64 sets HeaderTreeSum in its answer; other agents use SHA-256.
 const (
 	TreeSumXXH64  = "xxh64"
 	HeaderTreeSum = "Fleet-Tree-Sum"
@@ -44,8 +43,8 @@ type TreeRequest struct {
 	// TreeRequest to the sending agent. If one agent gets both requests, it uses From to find the
 	// source, and refuses to copy a directory into itself.
 	From string `json:"from,omitempty"`
-	// As tells the receiving agent where to write the files: it is the value of HeaderTreeAs in the
-	// agent's first answer. Empty: this is the first attempt.
+	// As is empty on the first attempt. On a retry, it repeats HeaderTreeAs from the agent's first answer, so
+	// that the files go to the same place.
 	As        string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
 	// Again is true if a connection of this copy was lost and the client tries again. If the

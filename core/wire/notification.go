@@ -13,13 +13,13 @@ const (
 	NotifyOrderFailed = "order.failed"
 )
 
-// Notification is the standard input of the program that planed serve --notify names.
+// Notification is the document that the `planed serve --notify` program reads from standard input.
 type Notification struct {
 	Schema string `json:"schema"`
 	Event  string `json:"event"`
 	At     Time   `json:"at"`    // when the plane noticed the event
 	Plane  string `json:"plane"` // the URL of the plane
-	// Summary is one line for people. Its only variable parts are names, IDs, codes and numbers.
+	// Summary is one human-readable line. Its only variable parts are names, IDs, codes and numbers.
 	Summary string       `json:"summary"`
 	Machine Machine      `json:"machine"`
 	Order   *OrderRecord `json:"order"` // null unless Event is NotifyOrderFailed

@@ -34,8 +34,8 @@ const (
 // conflict.
 type WorkspaceRequest struct {
 	Name string `json:"name"`
-	// Root is an absolute path. The workspace is the directory Root/Name. Empty: the
-	// agent's default directory.
+	// Root is the absolute path of the workspace's parent directory. If it is empty, the agent uses its
+	// default.
 	Root  string          `json:"root,omitempty"`
 	Repos []WorkspaceRepo `json:"repos,omitempty"` // the first one is checked out in the workspace's directory itself
 	Binds []string        `json:"binds,omitempty"` // absolute paths of other directories that belong to the workspace
@@ -44,8 +44,8 @@ type WorkspaceRequest struct {
 	// before each session, Cleanup before the workspace is removed.
 	Prepare  string  `json:"prepare,omitempty"`
 	Cleanup  string  `json:"cleanup,omitempty"`
-	Shell    string  `json:"shell,omitempty"`     // absolute path of the scripts' shell; empty: the account's login shell
-	TimeoutS float64 `json:"timeout_s,omitempty"` // for each script; 0: the agent's default
+	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to the account's login shell
+	TimeoutS float64 `json:"timeout_s,omitempty"` // the time limit for each script; 0 selects the agent's default
 
 	// Env is the environment of git. It is not stored.
 	Env map[string]string `json:"env,omitempty"`
@@ -113,7 +113,7 @@ type Workspace struct {
 	Cleanup   bool            `json:"cleanup"` // the workspace has a cleanup script
 	CreatedAt Time            `json:"created_at"`
 	Sessions  int             `json:"sessions"` // running sessions
-	Removing  bool            `json:"removing"` // a removal started and has not finished
+	Removing  bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
 	// Machine is the ID of the machine. Only fleet workspace ls sets it.
 	Machine string `json:"machine,omitempty"`
 	// Usage is set in a list that was requested with the query "usage=1". Older agents never set it.
@@ -138,8 +138,7 @@ type Workspaces struct {
 type WorkspaceRemoved struct {
 	Schema string `json:"schema"` // SchemaWorkspace
 	Name   string `json:"name"`
-	// Cleanup is the error of the cleanup script. The workspace was removed anyway. Empty: the
-	// script succeeded, or there is none.
+	// Cleanup holds the error if the cleanup script failed. The workspace is removed regardless.
 	Cleanup string `json:"cleanup_error"`
 	Tail    string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
 }
