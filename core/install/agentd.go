@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"encoding/json"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
@@ -48,6 +49,10 @@ func agentdError(res *ssh.Result) error {
 	text, _, _ := strings.Cut(strings.TrimSpace(res.Stderr), "\nhint: ")
 	if text = text[strings.LastIndexByte(text, '\n')+1:]; text == "" {
 		return res.Err()
+	}
+	var doc wire.Error
+	if json.Unmarshal([]byte(text), &doc) == nil && doc.Error.Message != "" { // the command had --json
+		text = doc.Error.Message
 	}
 	return fault.New(res.Exit, fault.CodeFailure, "%s", strings.TrimPrefix(text, "agentd: "))
 }

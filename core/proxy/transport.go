@@ -20,8 +20,12 @@ const handshakeTimeout = 10 * time.Second
 // verified against the system's roots and planeRoots (PEM). If a request fails, call Failure to find
 // out whether the proxy was the cause.
 func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
+	if s.URL.Empty() {
+		return t
+	}
 	via, err := Parse(s.URL)
 	if err != nil {
+		t.DialContext = withoutProxy(t.DialContext, err)
 		return t
 	}
 	t.Proxy = func(r *http.Request) (*url.URL, error) {
@@ -37,6 +41,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 		return nil
 	}
 	if via.Scheme != "https" {
+		t.DialContext = impatient(t.DialContext, via.Host)
 		return t
 	}
 	// net/http would use the plane's TLS configuration for the proxy, including the client
@@ -45,7 +50,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	const placeholder = "tls-proxy.invalid:443"
 	dial, address, name := t.DialContext, via.Host, via.Hostname()
 	via.Scheme, via.Host = "http", placeholder
-	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+	t.DialContext = impatient(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr != placeholder {
 			return dial(ctx, network, addr)
 		}
@@ -54,8 +59,19 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 			return nil, err
 		}
 		return handshake(ctx, conn, name, planeRoots)
-	}
+	}, placeholder)
 	return t
+}
+
+// withoutProxy adds to each error of dial why the proxy is not used.
+func withoutProxy(dial dialFunc, why error) dialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			err = fmt.Errorf("%w (HTTPS_PROXY is ignored: %w)", err, why)
+		}
+		return conn, err
+	}
 }
 
 // handshake starts TLS with a proxy. It closes conn after an error.
@@ -91,6 +107,9 @@ func (r refusal) Error() string {
 func Failure(err error) error {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r
+	}
+	if errors.Is(err, errSilent) {
+		return errSilent
 	}
 	op, ok := errors.AsType[*net.OpError](err)
 	if !ok || op.Op != "proxyconnect" && !strings.HasPrefix(op.Op, "socks") {

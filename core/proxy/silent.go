@@ -1,0 +1,47 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"time"
+)
+
+// answerTimeout limits the wait for the first byte from a proxy. net/http alone would wait a minute.
+const answerTimeout = 20 * time.Second
+
+var errSilent = errors.New("the proxy accepted the connection, but did not answer within " + answerTimeout.String())
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// impatient applies answerTimeout to the connections that dial makes to the proxy's address.
+func impatient(dial dialFunc, address string) dialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil || addr != address {
+			return conn, err
+		}
+		return &firstAnswer{Conn: conn}, nil
+	}
+}
+
+// firstAnswer is a connection whose first Read has a deadline.
+type firstAnswer struct {
+	net.Conn
+	read bool
+}
+
+func (c *firstAnswer) Read(p []byte) (int, error) {
+	if c.read {
+		return c.Conn.Read(p)
+	}
+	c.read = true
+	c.SetReadDeadline(time.Now().Add(answerTimeout))
+	defer c.SetReadDeadline(time.Time{})
+	n, err := c.Conn.Read(p)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = errSilent
+	}
+	return n, err
+}
