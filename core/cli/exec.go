@@ -350,9 +350,13 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 				running := s.State == wire.SessionRunning
 				input := running && (c.Bool("i") || command.IsTerminal(c.Stdin))
 				return attached(ctx, o, t, streams{session: &id, input: input, pty: running && s.PTY}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-					stop, err := forwardAgent(ctx, c, t, a, id, map[string]string{})
+					env := map[string]string{}
+					stop, err := forwardAgent(ctx, c, t, a, id, env)
 					if err != nil {
 						return nil, err
+					}
+					if c.Bool("forward-agent") && input {
+						c.Notef("if the session started without -A, run this in it: export SSH_AUTH_SOCK=%s", command.Quote(env["SSH_AUTH_SOCK"]))
 					}
 					defer stop()
 					exit, _, err := a.Attach(ctx, id, c.Int64("from"), at)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net"
+	"time"
 
 	ufcli "github.com/urfave/cli/v2"
 
@@ -45,6 +47,15 @@ func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient
 	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
 		return func() {}, nil
 	}
+	// A dead socket, as in an old tmux window, must not replace the ssh-agent of another attached person.
+	probe, err := net.DialTimeout("unix", c.File(options.Agent), time.Second)
+	switch {
+	case err != nil && asked:
+		return nil, fault.Usagef("-A needs an ssh-agent: %s", err)
+	case err != nil:
+		return func() {}, nil
+	}
+	probe.Close()
 	remote, stop, err := a.LendSSHAgent(ctx, session, c.File(options.Agent))
 	if errors.Is(err, agentclient.ErrNoForwarding) {
 		if !asked {
