@@ -136,7 +136,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	roots := planeclient.SystemRoots
 	if pin := c.String("ca-pin"); pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
-			return err
+			return e.proxy.advise(err)
 		}
 	}
 	unlock, err := e.lock()

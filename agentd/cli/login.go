@@ -21,13 +21,15 @@ func loginCommand() *command.Command {
 	return &command.Command{Name: "login", Summary: "print a token whose sessions get the environment of this login",
 		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
 which you run this command. fleet runs it once on each SSH connection.`,
-		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "store the environment for orders instead, as fleet install does"}},
+		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "store the environment for orders instead, as fleet install does"},
+			&ufcli.IntFlag{Name: "process", Usage: "use the variables with which the process `PID` started (Linux only)"}},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := dirs(ctx, c)
 			if err != nil {
 				return err
 			}
-			l := login.Read(ctx, acct.Home)
+			l := login.Read(ctx, acct.Home, login.Initial(c.Int("process")))
+			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the agent knows only the shell at the time of its start
 			if c.Bool("keep") {
 				return login.Keep(d.Data, l)
 			}

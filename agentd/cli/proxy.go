@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"strings"
 
 	"fleet.example/fleet/agentd/credential"
@@ -70,7 +71,7 @@ type proxyPlan struct {
 
 func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.Choice) proxyPlan {
 	env := map[string]string{}
-	for _, kv := range login.Read(ctx, c.Getenv("HOME")).Env {
+	for _, kv := range login.Read(ctx, c.Getenv("HOME"), os.Environ()).Env {
 		k, v, _ := strings.Cut(string(kv), "=")
 		env[k] = v
 	}
@@ -80,6 +81,19 @@ func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.
 
 // setting returns the setting after the change.
 func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
+
+// advise adds a hint to an error that says that the plane is unreachable.
+func (p proxyPlan) advise(err error) error {
+	switch f := fault.Of(err); {
+	case f == nil || f.Exit != fault.Unreachable || p.asked:
+		return err
+	case p.setting().Address() != "":
+		return f.WithHint("this machine uses the proxy %s; to connect directly, add --proxy off", p.setting().Address())
+	case f.Hint == "":
+		return f.WithHint("if this machine needs a proxy, add --proxy URL")
+	}
+	return err
+}
 
 // apply makes the change during an install, and reports the result with notef(). If a proxy detected in the
 // login environment does not work, the install continues: many proxies reach only the internet, and the plane
@@ -95,6 +109,10 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 		return err
 	default:
 		notef("HTTPS_PROXY of the login is ignored: %s", err)
+		if p.stored == nil {
+			// The service can have the same variable. If the direct way fails too, the first check reports that.
+			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
+		}
 	}
 	return nil
 }

@@ -34,14 +34,15 @@ func addEnvironmentD(env []string, dirs ...string) []string {
 // $K, ${K}, ${K:-default} and ${K:+alternative}.
 func addAssignments(env []string, text string) []string {
 	room := maxEnv
-	for line := range strings.Lines(text) {
+	for text != "" {
+		line, rest, _ := strings.Cut(text, "\n")
 		k, v, ok := strings.Cut(line, "=")
-		k, v = strings.TrimSpace(k), strings.TrimSpace(v)
-		if !ok || k == "" || strings.ContainsAny(k, "#; \t") || strings.ContainsRune(line, 0) {
+		if k = strings.TrimSpace(k); !ok || k == "" || strings.ContainsAny(k, "#; \t\x00") {
+			text = rest
 			continue
 		}
-		if n := len(v); n >= 2 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
-			v = v[1 : n-1]
+		if v, text = cutValue(text[len(line)-len(v):]); strings.ContainsRune(v, 0) {
+			continue
 		}
 		if v = expand(v, env, &room, 0); room < 0 {
 			break
@@ -49,6 +50,39 @@ func addAssignments(env []string, text string) []string {
 		env = append(env, k+"="+v)
 	}
 	return env
+}
+
+// cutValue reads a value as systemd does: quoted parts, and then plain text up to the end of the line.
+func cutValue(s string) (value, rest string) {
+	var out []byte
+	var quote byte
+	plain, keep := false, 0 // keep is the length of the value without trailing white space
+	for i := 0; i < len(s); i++ {
+		c := s[i]
+		switch blank := c == ' ' || c == '\t' || c == '\r'; {
+		case quote == 0 && c == '\n':
+			return string(out[:keep]), s[i+1:]
+		case quote == 0 && blank:
+			if plain {
+				out = append(out, c)
+			}
+			continue
+		case quote == 0 && !plain && (c == '"' || c == '\''):
+			quote = c
+			continue
+		case quote != 0 && c == quote:
+			quote = 0
+			continue
+		case c == '\\' && i+1 < len(s) && (quote == 0 || quote == '"' && strings.IndexByte("\"\\`$\n", s[i+1]) >= 0):
+			if i++; s[i] != '\n' {
+				out = append(out, s[i])
+			}
+		default:
+			out = append(out, c)
+		}
+		plain, keep = quote == 0, len(out)
+	}
+	return string(out[:keep]), ""
 }
 
 // maxNesting limits the depth of ${A:-${B:-…}}. Anything deeper is left unexpanded.
@@ -60,6 +94,9 @@ func expand(s string, env []string, room *int, depth int) string {
 		return s
 	}
 	value := func(name string) string {
+		if name == "$" {
+			return name
+		}
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookup(env, name)
 		if strings.HasPrefix(operation, "-") && v == "" || strings.HasPrefix(operation, "+") && v != "" {

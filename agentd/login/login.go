@@ -36,11 +36,22 @@ var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
 
-// Read returns this process's environment, umask and limits, plus the variables from environment.d(5).
-func Read(ctx context.Context, home string) *wire.SSHLogin {
+// Initial returns the environment with which a process started. A shell does not pass on all of it:
+// dash drops the exported functions of bash. If the system cannot tell, Initial returns the environment
+// of this process.
+func Initial(pid int) []string {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	if err != nil || len(b) == 0 {
+		return os.Environ()
+	}
+	return strings.Split(string(b), "\x00")
+}
+
+// Read returns this process's umask and limits, and the variables from env and from environment.d(5).
+func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
 	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: Inherited(ctx)}
 	syscall.Umask(l.Umask)
-	for _, kv := range addEnvironmentD(os.Environ(), "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
+	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
 		if k, _, ok := strings.Cut(kv, "="); ok && k != "" && !slices.Contains(ownVariables, k) {
 			l.Env = append(l.Env, wire.Bytes(kv))
 		}

@@ -79,6 +79,15 @@ func TestEnvironmentDExpandsVariables(t *testing.T) {
 	}
 }
 
+func TestEnvironmentDReadsQuotesAsSystemdDoes(t *testing.T) {
+	for value, want := range map[string]string{`"$A"/bin`: "a/bin", `pa$$word`: "pa$word", `a\ b `: "a b", `"a \"b\" \c"`: `a "b" \c`,
+		"one\\\ntwo": "onetwo", `it's`: "it's", `'a\' "b "`: `a\b `, ``: ""} {
+		if got := strings.Join(addAssignments([]string{"A=a"}, "B="+value+"\nC=c"), ","); got != "A=a,B="+want+",C=c" {
+			t.Errorf("%s: got %s", value, got)
+		}
+	}
+}
+
 func FuzzEnvironmentD(f *testing.F) {
 	f.Add(environmentD)
 	f.Add("A=a\n" + strings.Repeat("A=$A$A\n", 64))

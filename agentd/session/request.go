@@ -32,8 +32,6 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	case req.Shell && len(req.Argv) > 0:
 		return bad("argv cannot be combined with the login shell")
 	case req.Shell:
-		// The leading dash makes the shell a login shell.
-		cfg.Path, cfg.Argv = m.Account.Shell, []string{"-" + filepath.Base(m.Account.Shell)}
 	case len(req.Argv) == 0 || req.Argv[0] == "":
 		return bad("argv is empty")
 	case len(req.Argv) > maxArgs:
@@ -50,6 +48,10 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	for _, kv := range login.Environ(ctx, m.Account.Environ(m.Getenv)) {
 		k, v, _ := strings.Cut(kv, "=")
 		env[k] = v
+	}
+	if req.Shell {
+		// The leading dash makes the shell a login shell.
+		cfg.Path, cfg.Argv = env["SHELL"], []string{"-" + filepath.Base(env["SHELL"])}
 	}
 	for k, v := range req.Env {
 		if k == "" || strings.ContainsAny(k, "=\x00") || strings.ContainsRune(v, 0) {

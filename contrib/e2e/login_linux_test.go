@@ -47,14 +47,21 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	w.prints("640\ninstall install-d 0027 4096 8192", "exec", "box", "--", "sh", "-c", "stat -c %a written; cat order")
 	w.fails(127, "not found", "exec", "box", "--", "missing-program")
 
+	w.sh(h, "dana", `echo 'module() { echo mod; }; export -f module; export s=kept' >>~/.bashrc`)
+	w.sh(h, "root", "usermod -s /bin/../bin/bash dana")
+	w.prints("mod kept /bin/../bin/bash", "exec", "box", "--", "bash", "-c", "echo $(module) $s $SHELL")
+	w.sh(h, "dana", `cp ~/.bashrc ~/saved; echo 'ulimit -Sv 100000' >>~/.bashrc`)
+	w.fails(0, "limits on memory", "exec", "box", "--", "mv", "saved", ".bashrc")
+
 	w.fails(2, "-A needs an ssh-agent", "exec", "-A", "box", "--", "true")
 	socket := filepath.Join(dir, "s")
+	w.env = append(w.env, "SSH_AUTH_SOCK="+socket)
+	w.fails(2, "no such file", "exec", "-A", "box", "--", "true")
 	agent := exec.CommandContext(t.Context(), "ssh-agent", "-D", "-a", socket)
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { agent.Wait() })
-	w.env = append(w.env, "SSH_AUTH_SOCK="+socket)
 	w.poll("the ssh-agent", func() error {
 		add := exec.Command("ssh-add", w.lab.KeyPath())
 		add.Env = w.env

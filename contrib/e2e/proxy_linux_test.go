@@ -32,12 +32,13 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	}
 
 	// A proxy of the login that does not lead to the plane does not prevent an install.
-	dana.types("echo export https_proxy="+plain.Address+" >.bashrc", 0, "")
+	root.types("echo https_proxy="+plain.Address+" >/etc/environment && systemctl restart user@$(id -u dana)", 0, "")
 	prints("HTTPS_PROXY of the login is ignored", "", w.installArgs(h, "dana", "box")...)
 	if w.show("box").Agent.Proxy {
 		t.Error("the machine reports a proxy, but connects directly")
 	}
 	w.must("fleet", "uninstall", "box", "--yes")
+	root.types("rm /etc/environment", 0, "")
 
 	if err := w.lab.RefusePorts(t.Context(), h, 8443, 9443); err != nil {
 		t.Fatal(err)
@@ -52,7 +53,7 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	// A setting that does not work changes nothing.
 	w.fails(2, "--proxy-file", "proxy", "set", "box", "--proxy", plain.URL)
 	w.fails(2, "must be http://", "proxy", "set", "box", "--proxy", "ftp://"+ip)
-	w.fails(7, "connection refused", "proxy", "set", "box", "--proxy", "off")
+	w.fails(7, "the proxy setting is unchanged\n", "proxy", "set", "box", "--proxy", "off")
 	w.fails(7, "connection refused", "proxy", "set", "box", "--proxy", "login", "--no-proxy", ip+"/32")
 	prints(plain.Address, "", "proxy", "show", "box")
 

@@ -14,16 +14,27 @@ import (
 func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	r, err := a.conn.Run(ctx, Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2
-exec "$1/current/agentd" login --data "$1" --runtime "$2"`})
-	if err != nil || r.Exit == fault.Usage {
+exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
+	if err != nil {
 		return secret.Text{}, err
 	}
 	if r.Exit != 0 {
-		return secret.Text{}, r.Err()
+		return secret.Text{}, r.LoginErr()
 	}
 	words := strings.Fields(string(r.Stdout))
 	if len(words) != 1 || !strings.HasPrefix(words[0], "fa_") {
 		return secret.Text{}, errors.New("agentd login printed no token")
 	}
 	return secret.Of(words[0]), nil
+}
+
+// LoginErr returns the error of agentd login. It returns nil if agentd is too old for this command.
+func (r *Result) LoginErr() error {
+	switch {
+	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."): // the Go runtime also exits with 2
+		return errors.New("agentd login has crashed, probably because the login's limits on memory or processes are too low")
+	case r.Exit == 0, r.Exit == fault.Usage:
+		return nil
+	}
+	return r.Err()
 }
