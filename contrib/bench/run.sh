@@ -2,6 +2,7 @@
 # Runs all benchmarks: sizes, start-up, the idle agent, installs compared with scp, and
 # checks compared with a no-op handler. The figures are medians, and are wrong if this
 # machine is busy with other work. The installs need a lab host, and therefore root.
+# With the argument "completion", the script ends after the figures for the Tab key.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 make -s artifacts
@@ -71,6 +72,17 @@ if why=$("$dir/lab" check 2>&1); then
   echo "fleet ls with one machine:        $(median 20 "$bin/fleet" ls)"
   echo "fleet exec box -- true, alone:    $(median 10 "$bin/fleet" --no-mux exec box -- true)"
   echo "ssh host true:                    $(median 10 ssh "${ssh[@]}" "dana@$addr" true)"
+  echo "== completion (ms, median of 50)"
+  "$bin/fleet" mux start >/dev/null
+  "$bin/fleet" label box env=prod >/dev/null
+  "$bin/fleet" workspace create box web >/dev/null
+  for line in '' 'show b' 'ls -l env=' 'attach box ' 'exec box -w ' 'cp box:/etc/'; do
+    tab=("$bin/fleet" __complete bash "fleet $line" '')
+    [ "$("${tab[@]}" | wc -l)" -gt 1 ] || { echo "no candidates for: fleet $line" >&2; exit 1; }
+    printf '%-34s%s\n' "fleet $line<Tab>" "$(median 50 "${tab[@]}")"
+  done
+  "$bin/fleet" mux stop >/dev/null
+  if [ "${1:-}" = completion ]; then exit; fi
   echo "== commands, copies, watches and sessions (ms, medians)"
   go run ./contrib/bench/reach "$bin"
   echo "== upload of 16 MiB, compared with scp"
