@@ -6,6 +6,8 @@ GO        ?= go
 VERSION   ?= $(shell git describe --tags --match 'v*' --dirty 2>/dev/null || \
 	echo 0.1.0-$$(git rev-list --count HEAD 2>/dev/null || echo 0)-g$$(git rev-parse --short HEAD 2>/dev/null || echo 0))
 BIN       := bin
+DIST      := dist
+PREFIX    ?= /usr/local
 CROSS     := .cache/cross
 PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
@@ -20,7 +22,7 @@ COMMA    := ,
 BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 ON_MACHINE := agentd agentd-shim fleet-plugins
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench fuzz completions clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -51,6 +53,16 @@ artifact-%: build
 	$(BIN)/fleet-host artifact build $(CROSS)/$* --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) \
 		--as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
 
+packages: artifacts ## build deb, rpm and tar.gz of fleet and fleet-plane into dist/
+	GO='$(GO)' PLATFORMS='$(PLATFORMS)' SIGN_KEY='$(SIGN_KEY)' contrib/pack/packages.sh '$(BIN)' '$(DIST)'
+
+# Under sudo, nothing is built: root often has no Go, and would own the files in bin/.
+install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX (/usr/local)
+	PLATFORMS='$(PLATFORMS)' PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" contrib/pack/prefix.sh '$(BIN)'
+
+uninstall: ## remove what make install has put below PREFIX
+	contrib/pack/uninstall.sh "$(DESTDIR)$(PREFIX)"
+
 demo: ## run the main job on a host of its own, in under two minutes
 	@contrib/setup.sh demo
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
@@ -75,4 +87,4 @@ fuzz: ## every fuzz test for FUZZTIME (10 s) each
 	contrib/fuzz.sh $(or $(FUZZTIME),10s)
 
 clean: ## remove what was built
-	rm -rf $(BIN) $(CROSS)
+	rm -rf $(BIN) $(CROSS) dist

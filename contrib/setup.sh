@@ -16,6 +16,7 @@ sshd='openssh-server'
 host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/lab, as root
 accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
+packaging='rpm man-db bash-completion'      # the tests of packages and manual pages
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 
 root=no
@@ -23,8 +24,8 @@ if [ "$(id -u)" = 0 ]; then root=yes; fi
 packages="$keys $sshd"
 case ${1:-} in
 demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
-test) packages="$packages $judges"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-check) packages="$packages $judges $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+test) packages="$packages $judges $packaging"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+check) packages="$packages $judges $packaging $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
 *) echo "usage: contrib/setup.sh demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi

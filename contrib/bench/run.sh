@@ -73,7 +73,7 @@ if why=$("$dir/lab" check 2>&1); then
   echo "fleet exec box -- true, alone:    $(median 10 "$bin/fleet" --no-mux exec box -- true)"
   echo "ssh host true:                    $(median 10 ssh "${ssh[@]}" "dana@$addr" true)"
   echo "== completion (ms, median of 50)"
-  "$bin/fleet" mux start >/dev/null
+  "$bin/fleet" mux start >/dev/null 2>&1
   "$bin/fleet" label box env=prod >/dev/null
   "$bin/fleet" workspace create box web >/dev/null
   for line in '' 'show b' 'ls -l env=' 'attach box ' 'exec box -w ' 'cp box:/etc/'; do
@@ -81,7 +81,7 @@ if why=$("$dir/lab" check 2>&1); then
     [ "$("${tab[@]}" | wc -l)" -gt 1 ] || { echo "no candidates for: fleet $line" >&2; exit 1; }
     printf '%-34s%s\n' "fleet $line<Tab>" "$(median 50 "${tab[@]}")"
   done
-  "$bin/fleet" mux stop >/dev/null
+  "$bin/fleet" mux stop >/dev/null 2>&1
   if [ "${1:-}" = completion ]; then exit; fi
   echo "== commands, copies, watches and sessions (ms, medians)"
   go run ./contrib/bench/reach "$bin"

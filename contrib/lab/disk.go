@@ -48,7 +48,7 @@ func (h *Host) makeDisk(ctx context.Context) error {
 	if err := unix.Mount("fleetlab", h.dir, "tmpfs", 0, "mode=0711"); err != nil {
 		return fmt.Errorf("cannot mount tmpfs: %w", err)
 	}
-	upper, work := h.dir+"/upper", h.dir+"/work"
+	upper, work := h.Changes(), h.dir+"/work"
 	for _, dir := range []string{upper, work, h.root()} {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return fmt.Errorf("cannot make disk: %w", err)

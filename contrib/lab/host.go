@@ -164,6 +164,10 @@ func (h *Host) KnownHosts() string {
 // written whether the host is on or off. The host's /run and /tmp are not included.
 func (h *Host) Root() string { return h.root() }
 
+// Changes returns the directory with the files that differ between the host's disk and this machine.
+// Callers must only read it.
+func (h *Host) Changes() string { return h.dir + "/upper" }
+
 func (h *Host) root() string { return h.dir + "/merged" }
 
 // PID returns the PID of the host's init on this machine, or 0 while the host is off.

@@ -1,0 +1,26 @@
+# The package fleet-plane, for nfpm. packages.sh runs nfpm in the directory that stage.sh has filled.
+name: fleet-plane
+description: Control plane of fleet
+version: ${VERSION}
+version_schema: none
+arch: ${ARCH}
+maintainer: ${MAINTAINER}
+license: Apache-2.0
+section: admin
+contents:
+  - {src: share/doc/fleet-plane, dst: /usr/share/doc/fleet-plane, type: tree}
+  - {src: share/bash-completion/completions/planed, dst: /usr/share/bash-completion/completions/planed}
+  - {src: share/fish/vendor_completions.d/planed.fish, dst: /usr/share/fish/vendor_completions.d/planed.fish}
+  - {src: share/zsh/site-functions/_planed, dst: /usr/share/zsh/vendor-completions/_planed, packager: deb}
+  - {src: share/zsh/site-functions/_planed, dst: /usr/share/zsh/site-functions/_planed, packager: rpm}
+  - {src: share/man/man8/*, dst: /usr/share/man/man8/}
+  - {src: share/fleet, dst: /usr/share/fleet, type: tree}
+  - {src: bin/planed, dst: /usr/bin/planed}
+  - {src: lib/systemd/system/planed.service, dst: /usr/lib/systemd/system/planed.service}
+scripts:
+  postinstall: scripts/postinstall.sh
+  preremove: scripts/preremove.sh
+  postremove: scripts/postremove.sh
+overrides:
+  deb: {depends: [passwd]}
+  rpm: {depends: [/usr/sbin/useradd]}

@@ -1,0 +1,22 @@
+#!/bin/sh
+# Runs after dpkg or rpm has installed or upgraded fleet-plane. It restarts a running plane and starts no other.
+set -e
+if ! getent passwd fleet >/dev/null; then
+  getent group fleet >/dev/null || groupadd --system fleet
+  # postremove.sh recognizes the account by this comment.
+  useradd --system --gid fleet --comment 'fleet-plane package' --home-dir /var/lib/fleet --shell /usr/sbin/nologin fleet
+fi
+for dir in /var/lib/fleet /var/log/fleet; do
+  [ -e $dir ] || install -d -o fleet -g "$(id -g fleet)" -m 700 $dir
+done
+if [ -d /run/systemd/system ]; then
+  { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
+fi
+if [ -f /etc/systemd/system/planed.service ]; then
+  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/install.md"
+fi
+if [ ! -e /var/lib/fleet/plane.json ]; then
+  echo "To create and start the plane, run as root:
+  runuser -u fleet -- planed init --data /var/lib/fleet --url https://HOST:8443 --owner NAME
+  systemctl enable --now planed"
+fi

@@ -1,0 +1,9 @@
+#!/bin/sh
+# Stops the plane before its package is removed. dpkg then passes "remove", and rpm 0. An upgrade passes other values.
+set -e
+case $1 in
+remove | 0)
+  if [ -d /run/systemd/system ]; then systemctl stop planed.service; fi
+  systemctl --quiet disable planed.service 2>/dev/null || true
+  ;;
+esac

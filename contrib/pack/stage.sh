@@ -1,0 +1,61 @@
+#!/bin/sh
+# Arranges built programs as they are installed below a prefix. The packages, the archives and
+# make install all use this script, so they contain the same files.
+#
+#   contrib/pack/stage.sh fleet|fleet-plane BIN DIR
+#
+# PLATFORMS names the artifacts. PREFIX is the prefix that the plane's unit names (default /usr).
+set -eu
+umask 022
+package=$1 bin=$2 dir=$3
+source=$(dirname "$0")/../..
+
+# put MODE DIRECTORY FILE… copies files to a directory below DIR.
+put() {
+  mode=$1 to=$dir/$2
+  shift 2
+  mkdir -p "$to"
+  for file; do
+    [ -f "$file" ] || { echo "$file is missing; run make artifacts first, without sudo" >&2; exit 1; }
+    install -m "$mode" "$file" "$to/"
+  done
+}
+
+case $package in
+fleet)
+  program=fleet
+  put 755 lib/fleet "$bin/fleet" "$bin/fleet-front" "$bin/fleet-host" "$bin/fleet-plugins"
+  put 644 lib/fleet "$bin/plugins.lock"
+  for link in "$bin"/fleet-*; do
+    if [ "$(readlink "$link")" = fleet-plugins ]; then ln -s fleet-plugins "$dir/lib/fleet/${link##*/}"; fi
+  done
+  for platform in $PLATFORMS; do
+    artifact=$bin/artifacts/fleet-agent-$platform
+    put 644 lib/fleet/artifacts "$artifact.tar.gz" "$artifact.json" "$artifact.json.sig"
+  done
+  # Through the link, fleet finds its own helpers, even if somebody has copied older ones to bin/.
+  mkdir -p "$dir/bin"
+  ln -s ../lib/fleet/fleet "$dir/bin/fleet"
+  ;;
+fleet-plane)
+  program=planed
+  put 755 bin "$bin/planed"
+  mkdir -p "$dir/lib/systemd/system"
+  PLANED=${PREFIX:-/usr}/bin/planed awk '$1 == "ExecStart=/usr/bin/planed" { $1 = "ExecStart=\"" ENVIRON["PLANED"] "\"" } 1' \
+    "$source/contrib/units/planed.service" >"$dir/lib/systemd/system/planed.service"
+  put 644 share/fleet "$source/contrib/prometheus/fleet.rules.yml"
+  put 755 share/fleet/notify "$source"/contrib/notify/*.sh
+  ;;
+*) echo "usage: contrib/pack/stage.sh fleet|fleet-plane BIN DIR" >&2; exit 2 ;;
+esac
+
+share=$dir/share
+mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$share/fish/vendor_completions.d"
+"$bin/$program" completion bash >"$share/bash-completion/completions/$program"
+"$bin/$program" completion zsh >"$share/zsh/site-functions/_$program"
+"$bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
+"$bin/$program" __manual "$share/man"
+find "$share/man" -name '*.[1-8]' -exec gzip -n {} +
+put 644 "share/doc/$package" "$source/README.md" "$source/LICENSE"
+cp -R "$source/docs" "$share/doc/$package/"
+chmod -R u=rwX,go=rX "$share/doc/$package"
