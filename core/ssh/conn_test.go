@@ -168,6 +168,7 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 		{name: "exit status and standard error", s: fleetssh.Script{Body: "echo out; echo first >&2; echo why >&2; exit 7"}, want: "out\n", exit: 7, err: "why"},
 		{name: "binary input comes back", s: fleetssh.Script{Body: "cat", Stdin: bytes.NewReader(noise)}, want: string(noise)},
 		{name: "small input comes back", s: fleetssh.Script{Body: "cat", Input: noise[:5000]}, want: string(noise[:5000])},
+		{name: "input that looks like an option", s: fleetssh.Script{Body: "cat", Input: []byte("-----BEGIN")}, want: "-----BEGIN"},
 		{name: "small input not read", s: fleetssh.Script{Body: "echo x; exit 3", Input: noise[:5000]}, want: "x\n", exit: 3, err: "exit status 3"},
 		{name: "the shell goes on after exit", s: fleetssh.Script{Body: "echo $$"}, want: "PID"},
 		{name: "and is the same one", s: fleetssh.Script{Body: "echo $$"}, want: "PID"},
