@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/artifact"
@@ -85,11 +86,13 @@ func (p *Plane) Version(kind string) int64 {
 	return p.TrustVersion
 }
 
-func (p *Plane) value(kind string) string {
-	if kind == wire.MaterialURL {
-		return canonicalURL(p.URL)
+// has reports whether p already has the statement's URL or roots. An install can add retired roots to the
+// current one, and the statement then removes them.
+func (p *Plane) has(st *wire.Statement) bool {
+	if st.Kind == wire.MaterialURL {
+		return st.URL == canonicalURL(p.URL)
 	}
-	return p.RootsPEM
+	return strings.Contains(p.RootsPEM, st.RootsPEM)
 }
 
 // moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
@@ -142,7 +145,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
 		return p, errors.New("its kind or version is not the one that was requested")
-	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && st.Value() != p.value(st.Kind):
+	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.has(st):
 		return p, errOther
 	case st.Version <= p.Version(st.Kind):
 		return p, errOlder

@@ -121,6 +121,20 @@ func works(context.Context, Plane, *wire.Material) error { return nil }
 
 func wants(kind string, version int64) map[string]int64 { return map[string]int64{kind: version} }
 
+// After the plane has changed its root and then its URL, an install gives a machine both roots. The
+// statement about the new root names only the old URL.
+func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
+	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
+	s, _ := movable(t, dana)
+	installed := Plane{URL: placeB, RootsPEM: retired + current}
+	if p, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, placeA))); err != nil || p.RootsPEM != current {
+		t.Error(p, err)
+	}
+	if _, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), placeA))); err != errOther {
+		t.Errorf("a statement for another URL adds a root: %v", err)
+	}
+}
+
 func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	dana := signer(t)
 	s, _ := movable(t, dana)
