@@ -288,7 +288,7 @@ func (c *expiries) Collect(ch chan<- prometheus.Metric) {
 	for i, b := range expiryBounds {
 		buckets[b.Seconds()] = n.Within[i]
 	}
-	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.Left.Seconds(), buckets)
+	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.LeftS, buckets)
 }
 
 // routeCounters are the counters of a route, one for each status. The counter for

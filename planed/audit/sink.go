@@ -50,6 +50,9 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		}
 		return &Sink{from: head.Seq, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
+	if st, err := os.Stat(target); err == nil && !st.Mode().IsRegular() {
+		return nil, fmt.Errorf("cannot open the audit sink: %s is not a regular file", target)
+	}
 	f, err := os.OpenFile(target, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the audit sink: %w", err)

@@ -81,4 +81,16 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	if a := p.newBox().admit(owner, ""); a.Status != wire.AdmitNew {
 		t.Fatal(a)
 	}
+
+	// After a disk error, the file system is read-only, and the data must be saved.
+	p.kill()
+	if err := syscall.Mount("", mount, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
+		t.Fatal(err)
+	}
+	saved := t.TempDir()
+	for _, args := range [][]string{{"check"}, {"backup", saved + "/backup"}, {"audit", "export", saved + "/audit"}} {
+		if out, errOut, exit := planed(t, append(args, "--data", p.dir)...); exit != 0 {
+			t.Error(args, out, errOut)
+		}
+	}
 }

@@ -27,6 +27,9 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 	if err := os.Chown(kept, 0, 0); err != nil {
 		t.Fatal(err)
 	}
+	if _, errOut, exit := planed(t, "gate", "new", p.dir+"/gate"); exit != 0 {
+		t.Fatal(errOut)
+	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	for _, args := range [][]string{
 		{"backup", backup}, {"recover-owner"}, {"ca", "renew"}, {"ca", "new-root"}, {"restore", backup, "--accept-lost-deletions"},

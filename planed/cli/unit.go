@@ -20,8 +20,11 @@ func unitHint(err error) string {
 		return "for a port below 1024, " + add + "AmbientCapabilities=CAP_NET_BIND_SERVICE\nCapabilityBoundingSet=CAP_NET_BIND_SERVICE"
 	}
 	file, ok := errors.AsType[*fs.PathError](err)
-	if !ok || !filepath.IsAbs(file.Path) {
+	if !ok {
 		return ""
+	}
+	if !filepath.IsAbs(file.Path) {
+		return "name the file with an absolute path, because a service runs in /"
 	}
 	dir, readOnly := filepath.Dir(file.Path), errors.Is(err, syscall.EROFS)
 	below := func(dirs ...string) bool {

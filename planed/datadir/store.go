@@ -3,6 +3,7 @@ package datadir
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"time"
 
@@ -35,6 +36,9 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("restore it from a backup; to see what can be saved first: planed check --data %s", command.Quote(dir))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fault.Of(err).WithHint("restore it from a backup: planed restore --data %s BACKUP", command.Quote(dir))
 	}
 	return s, err
 }

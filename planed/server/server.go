@@ -6,7 +6,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -91,9 +90,12 @@ type fileCert struct {
 
 func (f *fileCert) load() error {
 	const limit = 1 << 20
-	cert, certErr := textfile.ReadFile(f.certFile, limit)
-	key, keyErr := textfile.ReadFile(f.keyFile, limit)
-	if err := cmp.Or(certErr, keyErr); err != nil {
+	var key []byte
+	cert, err := textfile.ReadFile(f.certFile, limit)
+	if err == nil {
+		key, err = textfile.ReadFile(f.keyFile, limit)
+	}
+	if err != nil {
 		return fmt.Errorf("cannot read the certificate: %w", err)
 	}
 	c, err := tls.X509KeyPair(cert, key)
@@ -406,6 +408,9 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 			s.reload()
 		case <-sweep.C:
 			s.api.Sweep()
+			if s.sink != nil && s.sink.Err() != nil {
+				s.opts.Log.Error("cannot copy the audit log", "to", s.opts.AuditSink, "error", s.sink.Err())
+			}
 		case <-watchdog:
 			daemon.SdNotify(false, daemon.SdNotifyWatchdog)
 		}

@@ -166,8 +166,8 @@ type Machines interface {
 // machine that uses mutual TLS. An expired certificate has a remaining lifetime of 0.
 type Certificates struct {
 	Machines int
-	Left     time.Duration // how long the certificates are still valid, summed over all machines
-	Within   []uint64      // for each bound, how many certificates have at most this much time left
+	LeftS    float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
+	Within   []uint64 // for each bound, how many certificates have at most this much time left
 }
 
 // Rotations holds the numbers of machines whose credential rotation is pending.

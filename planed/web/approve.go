@@ -38,7 +38,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		status = http.StatusTooManyRequests
 		minutes := int((blocked.Wait + time.Minute - 1) / time.Minute)
 		w.Header().Set("Retry-After", strconv.Itoa(60*minutes))
-		out.Message = "Too many wrong codes. Try again in " + strconv.Itoa(minutes) + " minutes."
+		out.Message = "Too many wrong codes. Try again in " + strconv.Itoa(minutes) + " min."
 	case errors.As(err, &living):
 		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
 	case errors.Is(err, store.ErrSessionEnded):

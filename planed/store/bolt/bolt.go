@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -150,6 +152,9 @@ func Open(path string, opts Options) (*Store, error) {
 		}
 	}
 	db, err := openFile(path, false)
+	if opts.Offline && errors.Is(err, syscall.EROFS) { // after a disk error, the data must still be saved
+		db, err = openFile(path, true)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +235,18 @@ func (s *Store) hasBuckets(names ...[]byte) (all bool) {
 }
 
 // load builds the in-memory state from the file.
-func (s *Store) load() error {
+func (s *Store) load() (err error) {
+	// An unreadable part of a mapped file causes a memory fault.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case interface{ Addr() uintptr }:
+			err = errors.New("the system cannot read a part of it")
+		default:
+			panic(p)
+		}
+	}()
 	return s.db.View(func(t *bbolt.Tx) error {
 		if v := t.Bucket(bucketMeta).Get(metaAlive); len(v) == 8 {
 			s.epochs.now.Alive = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()

@@ -55,7 +55,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		problems = append(problems, fmt.Sprintf(format, args...))
 	}
 	var unreadable error
-	err := s.submit(ctx, func(t *tx) error {
+	surveyPages := func(*tx) error {
 		problems, more = nil, 0
 		// bbolt's own consistency check finds the same faults, but needs far more memory for each page.
 		var pages survey
@@ -68,14 +68,16 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 			}
 		}
 		return nil
-	})
-	if err != nil {
+	}
+	if s.db.IsReadOnly() {
+		surveyPages(nil)
+	} else if err := s.submit(ctx, surveyPages); err != nil { // the file must not change during the survey
 		return nil, err
 	}
 	if unreadable != nil {
 		return []string{unreadable.Error()}, nil
 	}
-	err = s.db.View(func(t *bbolt.Tx) error {
+	err := s.db.View(func(t *bbolt.Tx) error {
 		head, err := prunedHead(t)
 		if err != nil {
 			return err

@@ -88,7 +88,8 @@ func firstEntry(t *bbolt.Tx) uint64 {
 func prunedHead(t *bbolt.Tx) (wire.AuditHead, error) {
 	head := audit.Genesis
 	if v := t.Bucket(bucketMeta).Get(metaPruned); v != nil {
-		return head, json.Unmarshal(v, &head)
+		err := json.Unmarshal(v, &head)
+		return head, err
 	}
 	return head, nil
 }

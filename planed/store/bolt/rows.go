@@ -199,7 +199,7 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certif
 			}
 			left := max(0, time.UnixMilli(h.until).Sub(now))
 			out.Machines++
-			out.Left += left
+			out.LeftS += left.Seconds()
 			for j, bound := range within {
 				if left <= bound {
 					out.Within[j]++

@@ -85,7 +85,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the bearer", check(machine.Bearer(one)), identity.Barred)
 	is("a renewal", certify(one, secret.Digest{}, key), identity.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), identity.Barred)
-	if n := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.Left != 8*time.Hour {
+	if n := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 	m, err := s.Machine(ctx, id)
