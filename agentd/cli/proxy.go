@@ -123,6 +123,9 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 		return err
 	}
 	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).Plane(); at != nil && !force {
+		// The test must not trust more roots than the service, which does not get these variables from the login.
+		os.Unsetenv("SSL_CERT_FILE")
+		os.Unsetenv("SSL_CERT_DIR")
 		client, err := plane.New(*at, gate, *p.next)
 		if err != nil {
 			return err

@@ -24,24 +24,24 @@ type Groups struct {
 	AtStart []int
 
 	mu      sync.Mutex   // held during a comparison
-	written atomic.Int64 // the modification time of groupFile at the last comparison
+	written atomic.Int64 // groupFileTime at the last comparison
 	last    atomic.Pointer[GroupChange]
 }
 
 // GroupChange lists the IDs of the groups that the account has lost and gained.
 type GroupChange struct{ Lost, Gained []int }
 
-const groupFile = "/etc/group"
-
-func groupFileTime() int64 {
-	st, err := os.Stat(groupFile)
-	if err != nil {
-		return 0
+// groupFileTime returns a number that changes when an account's groups change in the local files.
+func groupFileTime() (sum int64) {
+	for _, file := range []string{"/etc/group", "/etc/passwd"} { // the second file has the primary group
+		if st, err := os.Stat(file); err == nil {
+			sum += st.ModTime().UnixNano()
+		}
 	}
-	return st.ModTime().UnixNano()
+	return sum
 }
 
-// Outdated reports whether /etc/group has changed since the last comparison. It is fast, but does not
+// Outdated reports whether /etc/group or /etc/passwd has changed since the last comparison. It is fast, but does not
 // see changes in a directory service.
 func (g *Groups) Outdated() bool { return g.written.Load() != groupFileTime() }
 

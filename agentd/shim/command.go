@@ -61,6 +61,8 @@ func start(c *Config) (*command, error) {
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	} else if !st.IsDir() {
 		return nil, fmt.Errorf("cannot use working directory: %s is not a directory", c.Cwd)
+	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // otherwise, the error would name the program
+		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
 	cmd := &exec.Cmd{Path: path, Args: c.Argv, Env: c.Env, Dir: c.Cwd}
 	if err := withLimits(cmd, c.Limits); err != nil {
