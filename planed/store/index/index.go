@@ -67,7 +67,7 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 	if len(x.blocks) == 0 {
 		x.blocks = []*block{{}}
 	}
-	b, e := x.blocks[n], entry{slot: slot, traits: r.Traits()}
+	b, e := x.blocks[n], entry{slot: slot, traits: r.Traits(), hasBlockers: len(r.Told.Blockers) > 0}
 	copy(e.id[:], r.ID)
 	b.insert(i, e, r.Name, terms)
 	x.home[slot] = b

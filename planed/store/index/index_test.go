@@ -3,6 +3,7 @@ package index
 import (
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -113,5 +114,37 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
 			t.Fatal(c.All, err)
 		}
+	}
+}
+
+func BenchmarkMillion(b *testing.B) {
+	const n = 1_000_000
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	var x Index
+	checks := slices.Repeat([]int64{now.UnixMicro()}, n)
+	before := heap()
+	for slot, i := range rand.Perm(n) {
+		x.Put(&machine.Row{ID: wire.NewMachineID(), Name: fmt.Sprintf("node-%07d", i),
+			Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % 10_000), "lot": fmt.Sprint(i % 100)}}, uint32(slot))
+	}
+	size := heap() - before
+	q := Query{Selection: store.Selection{Now: now}, LastCheck: func(slot uint32) int64 { return checks[slot] }}
+	for name, run := range map[string]func(){
+		"census": func() { x.Census(b.Context(), q, "") },
+		"groups": func() { x.Census(b.Context(), q, "lot") },
+		"labels": func() { x.Labels("rack=", wire.MaxPage) },
+		"names":  func() { x.Find(b.Context(), q, wire.MachinePlace{Name: "node-05"}, wire.MaxPage) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				run()
+			}
+			b.ReportMetric(size/n, "bytes/machine")
+		})
 	}
 }

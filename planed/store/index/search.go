@@ -104,11 +104,9 @@ func (s *search) lookUp(d *dictionary) {
 func (s *search) block(b *block, i int) bool {
 	possible := containsAll(b.terms, s.must)
 	byName, byTerms := s.start != "" || s.Prefix != "", len(s.must)+len(s.not) > 0
+	candidates, more := make([]int, 0, maxBlock), true
 	for ; i < len(b.entries); i++ {
-		if byName && s.passed(b.name(i)) {
-			return false
-		}
-		if !possible {
+		if more = !byName || !s.passed(b.name(i)); !more || !possible {
 			break
 		}
 		e := &b.entries[i]
@@ -118,15 +116,21 @@ func (s *search) block(b *block, i int) bool {
 		if !s.prepared {
 			s.prepare()
 		}
-		selected := s.selected[e.traits]
-		if selected == [len(presences)]bool{} {
-			continue
+		if s.selected[e.traits] != [len(presences)]bool{} {
+			candidates = append(candidates, i)
 		}
-		if p := s.presence(e.slot); selected[p] && !s.visit(b, i, p) {
+	}
+	// The times are scattered in memory. In a loop of its own, the processor fetches many at once.
+	var last [maxBlock]int64
+	for n, i := range candidates {
+		last[n] = s.LastCheck(b.entries[i].slot)
+	}
+	for n, i := range candidates {
+		if p := s.presence(last[n]); s.selected[b.entries[i].traits][p] && !s.visit(b, i, p) {
 			return false
 		}
 	}
-	return true
+	return more
 }
 
 // passed reports whether a name comes after all names that can be selected.
@@ -153,8 +157,8 @@ func (s *search) prepare() {
 	}
 }
 
-func (s *search) presence(slot uint32) int {
-	switch last := s.LastCheck(slot); {
+func (s *search) presence(last int64) int {
+	switch {
 	case last == 0:
 		return never
 	case last > s.now:
@@ -197,7 +201,11 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 	groups, rest := map[string]*byState[int]{}, new(byState[int])
 	err := x.run(ctx, &search{Query: q, visit: func(b *block, i, presence int) bool {
 		group := rest
-		for _, t := range b.termsOf(i) {
+		var terms []term
+		if label != "" || b.entries[i].hasBlockers {
+			terms = b.termsOf(i)
+		}
+		for _, t := range terms {
 			switch m := &x.terms.meanings[t]; m.key {
 			case keyOwner, keyVersion:
 			case keyBlocker:
