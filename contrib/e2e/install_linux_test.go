@@ -258,8 +258,8 @@ func TestInstallOnManyHosts(t *testing.T) {
 	var doc wire.Results
 	edited := saved.Forms(strings.Replace(list, "label.env=a", `Label.env="b" label.rack=7 # moved`, 1))["UTF-16LE"]
 	r = w.input(edited, "fleet", append(hosts, "--json")...)
-	if !strings.Contains(r.err, "fleet label "+m.results["one"].Machine+" env=b rack=7\n") {
-		t.Errorf("want the command that applies the edited labels, got %s", r)
+	if labels := w.show("one").Labels; labels["env"] != "b" || labels["rack"] != "7" {
+		t.Errorf("want the edited labels, got %v: %s", labels, r)
 	}
 	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults || doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
 		t.Errorf("want exit 3 and a document with two successes and one failure, got %v: %s", err, r)
@@ -277,7 +277,7 @@ func TestInstallOnManyHosts(t *testing.T) {
 	c.Run()
 	tty.Close()
 	w.screen(&screen, "2 ok, 1 failed")
-	if out := screen.String(); strings.Contains(out, "{") || !strings.Contains(out, "dana@"+h.Addr()+"  present\r\n") {
+	if out := screen.String(); strings.Contains(out, "{") || !strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b)\r\n") {
 		t.Errorf("want text without JSON, got %s", out)
 	}
 	if n := len(w.machines()); n != 2 {
