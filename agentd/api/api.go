@@ -10,19 +10,17 @@
 //
 //   - Files are opened through os.Root in the workspace's directories. Copies and watches continue
 //     from the opened directory, never from a path.
-//   - Such a token cannot see or use copies and watches of other tokens.
-//   - A forward is allowed to lead to a UNIX socket in the workspace or to a loopback port. The
-//     socket cannot be replaced between the check and the connection. Ports are allowed because
-//     every account on the machine can reach them anyway. Other UNIX sockets are refused, because
-//     agentd could open every socket of the account.
+//   - Such a token cannot see or use copies and watches that belong to other tokens.
+//   - A forward may connect to a UNIX socket in the workspace or to a loopback port. The socket cannot be
+//     replaced between the check and the connection. Ports are allowed because every account on the machine can
+//     reach them anyway. Other UNIX sockets are refused, because agentd could open every socket of the account.
 //   - The limit applies to the API only. A command has the full rights of the account.
 //
-// When agentd restarts in place, it passes its sockets on to the program that replaces it, with
-// their queues and all connections on which nothing was received yet (Left). No client is refused
-// during the restart.
+// When agentd restarts in place, the new program inherits the listening sockets, their queues, and all
+// connections that have not sent anything yet (see Left). No client is refused during the restart.
 //
-// The package translates HTTP into calls of the agent and the session manager, and their errors
-// into codes. The only state that it keeps is about connections and requests in progress.
+// The package translates HTTP requests into calls to the agent and the session manager, and maps errors to
+// error codes. It keeps state only for open connections and requests in progress.
 package api
 
 import (
@@ -80,7 +78,8 @@ type Server struct {
 	Workspaces *workspace.Manager
 	Log        *logfile.File // served by the logs route
 	Logger     hclog.Logger
-	// AwaitsGroups is agent.Agent.AwaitsGroups. It can be nil.
+	// AwaitsGroups reports whether agentd is about to restart to pick up the account's new groups (see
+	// agent.Agent.AwaitsGroups). It can be nil.
 	AwaitsGroups func(ctx context.Context, ask bool) bool
 
 	once      sync.Once
@@ -116,8 +115,7 @@ const (
 	noToken                 // needs no token, because only this account can reach mint.sock
 )
 
-// agentRoutes are the routes of agent.sock, except for files, which AgentServer dispatches
-// itself.
+// agentRoutes are the routes of agent.sock. File requests bypass this table; AgentServer dispatches them.
 var agentRoutes = []route{
 	{"GET", wire.PathIdentity, anyToken, (*Server).identity},
 	{"GET", wire.PathStatus, anyToken, (*Server).status},
@@ -204,8 +202,8 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 		if ok {
 			grant, valid = s.Tokens.Check(secret.Of(t))
 		}
-		// If agentd restarts for new groups, all tokens become invalid. Refuse this one now, so that the
-		// client asks for a new one.
+		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
+		// refuse the token now, so that the client asks for a new one.
 		if !valid || !loopback.Admit(r) || s.awaitsGroups(r, false) {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
@@ -244,7 +242,8 @@ func (s *Server) AgentServer() *HTTP {
 	return srv
 }
 
-// shutdownKey is the context key of a context that ends when the server shuts down.
+// shutdownKey is a key in each request's context. Its value is a second context, which is cancelled when the
+// server shuts down.
 type shutdownKey struct{}
 
 // MintServer returns the server for mint.sock.
@@ -289,8 +288,7 @@ func refuse(status int, code, message string) error {
 	return &refusal{status, wire.ErrorDetail{Code: code, Message: message}}
 }
 
-// statuses has the HTTP status for each code of a wire.Refusal. All other codes have the status
-// 500.
+// statuses maps wire.Refusal codes to HTTP statuses. Unlisted codes get status 500.
 var statuses = map[string]int{
 	wire.CodeBadRequest: http.StatusBadRequest, wire.CodeDamaged: http.StatusBadRequest, wire.CodeNotJSON: http.StatusBadRequest,
 	wire.CodeForbidden: http.StatusForbidden, wire.CodeNotFound: http.StatusNotFound, wire.CodeWorkspaceMissing: http.StatusNotFound,

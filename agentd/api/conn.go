@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// stream has the common methods of UNIX and TCP connections.
+// stream is the set of methods that UNIX and TCP connections share.
 type stream interface {
 	net.Conn
 	CloseRead() error
@@ -22,8 +22,8 @@ type stream interface {
 	File() (*os.File, error)
 }
 
-// slotConn is a connection that occupies a slot of its listener until it is closed. It can be
-// handed over to the restarted agentd as long as no data was read from it.
+// slotConn is a connection that occupies one of the listener's slots while it is open. If nothing has been read
+// from the connection, it can be handed over to the restarted agentd.
 type slotConn struct {
 	stream
 	listener *Listener
@@ -41,7 +41,7 @@ func (c *slotConn) Read(p []byte) (int, error) {
 	n, err := c.stream.Read(p)
 	if n > 0 {
 		c.mu.Lock()
-		if c.handingOver && !c.used { // data arrived during the handover, so this program answers the request
+		if c.handingOver && !c.used { // data arrived during the handover, so the old agentd must answer
 			c.stream.SetReadDeadline(c.deadline)
 		}
 		c.used = true
@@ -151,8 +151,8 @@ func recordState(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// busy reports whether a request is being read or answered. During a handover, a connection counts
-// as busy until this program closes it, because its first bytes have possibly just arrived.
+// busy reports whether a request is being read or answered. A new connection is busy too, because its first
+// bytes may have just arrived. During a handover, it stays busy until the old agentd closes it.
 func (c *slotConn) busy() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +170,7 @@ func rawConn(c net.Conn) net.Conn {
 	return c
 }
 
-// bufferedConn is a connection from which some bytes were already read into r.
+// bufferedConn is a connection that reads through r, which may already hold buffered bytes.
 type bufferedConn struct {
 	net.Conn
 	r *bufio.Reader

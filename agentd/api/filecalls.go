@@ -11,9 +11,8 @@ import (
 const (
 	// maxFileCalls limits how many file requests are in progress.
 	maxFileCalls = 128
-	// slowAfter is the time for one piece of a file after which a client counts as slow. If
-	// maxFileCalls requests are in progress, a new request can replace the request of a slow
-	// client.
+	// slowAfter is how long a client may take for one piece of a file before it is considered slow. Once
+	// maxFileCalls is reached, a new request can evict a slow client's request.
 	slowAfter = 5 * time.Second
 )
 
@@ -74,7 +73,7 @@ type fileCall struct {
 	rc *http.ResponseController
 
 	mu       sync.Mutex
-	moved    int                   // bytes of the current piece that were transferred
+	moved    int                   // bytes transferred so far in the current piece
 	waited   time.Duration         // time spent waiting for the client during this piece
 	since    time.Time             // start of the current wait; zero if there is none
 	until    func(time.Time) error // sets the deadline of the current wait

@@ -25,8 +25,8 @@ const (
 	pieceSize = 64 << 10
 )
 
-// files serves requests for files. The path of the file is one escaped segment of the URL.
-// http.ServeMux would rewrite paths that contain "..", so this route does not use it.
+// files serves requests for files. The path of the file is one escaped segment of the URL. This route bypasses
+// http.ServeMux, which would rewrite paths that contain "..".
 func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 	c := s.fileCalls.begin(w)
 	if c == nil {
@@ -125,7 +125,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	sum := sha256.New()
 	_, err = io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
 	state := wire.FileAsItWas
-	if err == nil { // a short read is no error, because files in sysfs can be shorter than their size
+	if err == nil { // a short read is fine, because sysfs files can be shorter than their reported size
 		err = f.Unchanged(file, i)
 	}
 	if err != nil {

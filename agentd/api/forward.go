@@ -48,7 +48,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	return switchProtocol(w, wire.UpgradeForward, "", func(near net.Conn) { socket.Splice(near, far) })
 }
 
-// beginForward checks a request for a forwarded connection, and counts the connection until done() is called.
+// beginForward validates a forwarding request and reserves one of the maxForwards slots. done() frees the slot.
 func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
 		w.Header().Set("Upgrade", wire.UpgradeForward)
@@ -62,8 +62,8 @@ func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func
 	}
 }
 
-// switchProtocol switches the client's connection to a protocol, and passes the connection to
-// serve(). header holds extra response header lines, each ending in CRLF.
+// switchProtocol upgrades the client's connection to the given protocol and passes the connection to serve().
+// `header` holds extra response header lines, each ending in CRLF.
 func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(net.Conn)) error {
 	near, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {

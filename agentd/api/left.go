@@ -6,9 +6,8 @@ import (
 	"strconv"
 )
 
-// Left holds the files of one socket that agentd keeps open when it restarts in the same process:
-// the socket itself, which keeps queueing new connections, and the connections from which nothing
-// was read yet.
+// Left holds the open files that survive an in-place restart of agentd. The first is a listening socket, which
+// keeps queueing new connections. The rest are accepted connections that have not been read from yet.
 type Left []*os.File
 
 // Close closes the files that the restarted agentd does not use.

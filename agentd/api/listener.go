@@ -21,11 +21,10 @@ import (
 // the final NUL.
 const maxSockPath = 103
 
-// Listen creates a UNIX socket that only this account can reach: it is in a private directory, has
-// mode 0600, and accepts only peers with the UID of this account or root. It replaces an existing
-// socket, because the caller holds the lock that proves that no other agentd uses it. If `left`
-// contains a socket that was kept open during a restart, and the socket's file still exists, Listen
-// uses that socket.
+// Listen creates a UNIX socket that only this account can reach. The socket is in a private directory, has mode
+// 0600, and accepts only this account and root as peers. If `left` contains a socket from before a restart and
+// the socket file still exists, Listen reuses that socket. Otherwise it replaces any existing socket. That is
+// safe because the caller holds the lock that excludes other agentd processes.
 func Listen(path string, left Left) (*Listener, error) {
 	defer left.Close() // closes the files that Listen does not use
 	if len(path) > maxSockPath {
@@ -48,8 +47,8 @@ func Listen(path string, left Left) (*Listener, error) {
 	return l.use(made, nil), nil
 }
 
-// ListenLoopback listens on the loopback interface. Every account and process on the machine
-// can connect to it, so only the token protects it.
+// ListenLoopback listens on the loopback interface. Every account and process on the machine can connect, so
+// tokens are the only protection.
 func ListenLoopback(addr string, left Left) (*Listener, error) {
 	defer left.Close()
 	a, err := place.Loopback(addr)
@@ -76,7 +75,7 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 }
 
 const (
-	// maxConns limits the connections of one socket.
+	// maxConns limits the number of connections per socket.
 	maxConns = 1024
 	// extraConns is how many connections are accepted beyond maxConns. If no regular slot is free
 	// when such a connection sends a request, the request gets an error. All further connections
@@ -84,7 +83,7 @@ const (
 	extraConns = 64
 )
 
-// Listener accepts a limited number of connections, on a UNIX socket only from this account.
+// Listener accepts a limited number of connections. On a UNIX socket, it also checks the peer's UID.
 type Listener struct {
 	rawListener
 	isOwnPeer    func(net.Conn) bool // nil for TCP, which does not identify the peer
@@ -95,8 +94,8 @@ type Listener struct {
 	closed       chan struct{}
 
 	mu         sync.Mutex
-	inherited  []net.Conn // accepted connections without a slot: from before a restart, or kept for the restarted agentd
-	handedOver *Left      // what the restarted agentd gets; nil unless handOver was called
+	inherited  []net.Conn // accepted connections that are carried across a restart and have no slot yet
+	handedOver *Left      // the files for the restarted agentd; nil until handOver is called
 	open       map[*slotConn]struct{}
 }
 
@@ -234,8 +233,8 @@ func (l *Listener) handOver() {
 	l.Close()
 }
 
-// handOverConns keeps the connections on which no request has arrived yet, for the restarted
-// agentd. It must be called after the last Accept has returned.
+// handOverConns passes the connections that have not sent a request yet to the restarted agentd. Call it after
+// the last Accept has returned.
 func (l *Listener) handOverConns() {
 	l.mu.Lock()
 	if l.handedOver == nil {

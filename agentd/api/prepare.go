@@ -14,13 +14,13 @@ import (
 const (
 	// maxPreparePiece is how many bytes of output one interim response carries.
 	maxPreparePiece = 16 << 10
-	// prepareWriteTimeout is how long a client that reads nothing can pause the prepare script. After that,
-	// the connection counts as lost.
+	// prepareWriteTimeout is how long a client can stall the prepare script by not reading the output. After
+	// that, the connection is treated as lost.
 	prepareWriteTimeout = 2 * time.Minute
 )
 
-// followPrepare returns the context in which to prepare the workspace of a request. If the client has
-// asked for it, the client gets the output of the script (see wire.HeaderPrepare).
+// followPrepare returns the context for preparing the request's workspace. If the client sent
+// wire.HeaderPrepare, the prepare script's output is streamed to the client.
 func followPrepare(w http.ResponseWriter, r *http.Request) context.Context {
 	if r.Header.Get(wire.HeaderPrepare) == "" {
 		return r.Context()

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listenReverse opens a port or socket on this machine until the client disconnects.
+// listenReverse listens on a port or socket on this machine until the client disconnects.
 func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeReverse) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
@@ -26,7 +26,7 @@ func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// acceptReverse joins the client with a connection that waits at its listener.
+// acceptReverse takes a pending connection from a reverse listener and splices it to the client.
 func (s *Server) acceptReverse(w http.ResponseWriter, r *http.Request) error {
 	done, err := s.beginForward(w, r)
 	if err != nil {

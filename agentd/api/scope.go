@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// scopeKey is the context key of the workspace to which a request's token is limited.
+// scopeKey is the context key for the token's scope: the workspace to which the token is limited.
 type scopeKey struct{}
 
 // scopeOf returns the workspace to which the request's token is limited, or "".
@@ -23,8 +23,8 @@ func withScope(r *http.Request, workspace string) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), scopeKey{}, workspace))
 }
 
-// filesOf returns the files to which the request's token gives access. The caller must call
-// release() after it has opened the files that it needs. These files stay open.
+// filesOf returns the files to which the request's token gives access. The caller must call release() after it
+// has opened the files that it needs. release() does not close those files.
 func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err error) {
 	scope := scopeOf(r)
 	within := func(tree files.Tree, home string) *files.Files {

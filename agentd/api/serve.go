@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// HTTP is a server with a function that ends its long-running responses.
+// HTTP is an http.Server that can end its streaming responses.
 type HTTP struct {
 	*http.Server
 	endStreams func()
@@ -22,9 +22,9 @@ const (
 	handOverGrace = 5 * time.Second
 )
 
-// Serve serves l until the context ends. Then it waits briefly for requests in progress. If
-// handOver() returns true at that point, the socket stays open for the restarted agentd, and so do
-// all connections on which no request has arrived yet. See Listener.Left.
+// Serve handles connections from l until the context ends. Then it waits briefly for requests in progress. If
+// handOver() returns true at that point, the socket stays open for the restarted agentd, and so do all
+// connections on which no request has arrived yet. See Listener.Left.
 func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 	down, served := make(chan struct{}), make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -36,8 +36,7 @@ func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 			<-served
 			l.handOverConns()
 			srv.endStreams()
-			// During a shutdown, the server does not answer requests that it has not read
-			// completely. So wait for them first.
+			// Shutdown drops requests that have not been read completely, so wait for those requests first.
 			srv.SetKeepAlivesEnabled(false)
 			l.waitIdle(grace)
 		}

@@ -33,8 +33,8 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own})
 }
 
-// visible returns the part of a session that the caller may see. Only the owner of the account sees
-// arguments. A token for one workspace can belong to another person.
+// visible returns the part of a session that the caller may see. It hides the command's arguments from
+// workspace tokens, because someone other than the account's owner may hold such a token.
 func visible(r *http.Request, s wire.Session) wire.Session {
 	if scopeOf(r) != "" {
 		s.Argv, s.ArgvCut = nil, false
@@ -96,7 +96,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 		defer leave()
-		if err := s.checkDraining(req.ID); err != nil { // a drain has possibly begun while the workspace was being prepared
+		if err := s.checkDraining(req.ID); err != nil { // a drain may have begun while the workspace was being prepared
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	s.Sessions.SweepSoon()
 	if wantsStream(r) {
 		host, err := s.Sessions.Connect(r.Context(), id)
-		if err != nil { // the session is possibly running; the client can ask again for the same ID
+		if err != nil { // the session may be running; the client can retry with the same ID
 			s.Logger.Warn("cannot reach the session host of a new session", "session", id, "error", err)
 			return sessionError(session.ErrUnclear)
 		}
@@ -248,12 +248,10 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 	return nil
 }
 
-// handToHost passes a client's connection to the session host. `read` contains the bytes that
-// agentd has already read from the client. If the session host is too old to take a connection,
-// handToHost returns the connection to the session host and the beginning of the session host's
-// answer, so that the caller can relay the rest. If the session host closes its connection, its
-// session has just ended. handToHost then tries again until the session host is gone, and returns a
-// nil HostConn.
+// handToHost passes a client's connection to the session host. `read` holds the bytes that agentd has already
+// read from the client. Old session hosts cannot take over a connection. For them, handToHost also returns the
+// first bytes of the answer, and the caller must relay the rest. If the session host hangs up, the session has
+// just ended. handToHost then retries until the session host has exited, and returns a nil HostConn.
 func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
@@ -291,11 +289,10 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 	return nil, nil, nil
 }
 
-// relay copies bytes between a client and a session host until one side closes. `answer` contains
-// the first bytes from the session host, which relay sends to the client first. When the client
-// closes, relay reports that to the session host, which then ends the stream. If the session host
-// accepts no more data, it has possibly sent its last frame already, which must still reach the
-// client.
+// relay copies bytes between a client and a session host until one side closes. `answer` contains the first
+// bytes from the session host, which relay sends to the client first. When the client closes, relay reports
+// that to the session host, which then ends the stream. A failed write to the session host does not end the
+// relay, because the final frame may still be on its way to the client.
 func relay(client, host net.Conn, answer []byte) {
 	sent := make(chan struct{})
 	go func() {

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// lendSSHAgent gives a session the client's ssh-agent until the client disconnects.
+// lendSSHAgent forwards the client's ssh-agent to a session until the client disconnects.
 func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	id := r.PathValue("id")
 	if !wire.IsSessionID(id) || !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeSSHAgent) {

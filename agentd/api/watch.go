@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// readerStall is the time after which agentd closes the connection of a client that accepts no
-	// data. The client can then reconnect and continue with the token of its last event.
+	// readerStall is how long a client may stop reading before agentd disconnects it. The client can then
+	// reconnect and resume with the token from its last event.
 	readerStall = 10 * time.Minute
 	// eventsAtOnce is approximately how many bytes of events are sent in one write.
 	eventsAtOnce = 64 << 10

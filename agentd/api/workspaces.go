@@ -65,7 +65,7 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	s.Tokens.Revoke(name) // tokens of the removed workspace must not apply to a new one with the same name
+	s.Tokens.Revoke(name) // the old tokens must not work for a new workspace with the same name
 	return answer(w, done)
 }
 

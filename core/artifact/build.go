@@ -72,8 +72,8 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 		return "", fmt.Errorf("cannot write artifact: %w", err)
 	}
 	base := filepath.Join(b.Out, BaseName(b.OS, b.Arch))
-	// The manifest is written last. Open compares the archive and the signature with the
-	// manifest, so it refuses the incomplete artifact of an interrupted Write.
+	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
+	// refuses the files that an interrupted Write leaves behind.
 	for _, f := range []struct {
 		path string
 		b    []byte

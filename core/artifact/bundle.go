@@ -18,9 +18,9 @@ import (
 // Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
 // followed by a tar archive. A bundle contains no secret.
 //
-// Only the artifact in a bundle is signed. A person who runs the script must therefore compare the
-// SHA-256 of the file. OpenBundle runs nothing and ignores the keys in the file, so a changed bundle
-// cannot make an installed agent accept another artifact (R3).
+// Only the artifact in a bundle is signed. A person who runs the script must therefore verify the file's
+// SHA-256 first. OpenBundle runs nothing and ignores the keys in the file, so a tampered bundle cannot make an
+// installed agent accept an untrusted artifact (R3).
 type Bundle struct {
 	Artifact        *Artifact
 	PlaneURL        string

@@ -12,7 +12,7 @@
 //  3. Only then does the installer rename the uploaded directory to its final name, which
 //     is the hash of the manifest.
 //
-// If any byte differs, the directory has another name or never gets its final name.
+// If any byte differs, the directory either gets a different name or is never renamed.
 //
 // The package knows nothing about SSH connections or planes.
 package artifact
@@ -56,10 +56,10 @@ type File struct {
 	Mode   uint32 `json:"mode,omitempty"` // permission bits
 	Size   int64  `json:"size,omitempty"` // bytes
 	SHA256 string `json:"sha256,omitempty"`
-	Link   string `json:"link,omitempty"` // the target of a symbolic link; the fields above except Path are then empty
+	Link   string `json:"link,omitempty"` // the target of a symbolic link; links have no Mode, Size or SHA256
 }
 
-// Names of the programs that every artifact has.
+// Names of the files in an artifact.
 const (
 	Agent   = "agentd"
 	Shim    = "agentd-shim"
@@ -72,7 +72,7 @@ const (
 	SignatureFile = "manifest.json.sig"
 )
 
-// Limits of the files that this package reads. The sizes are in bytes.
+// Limits on the files that this package reads. The sizes are in bytes.
 const (
 	maxManifest  = 256 << 10
 	maxSignature = 16 << 10
@@ -93,7 +93,7 @@ func SupportedPlatform(goos, goarch string) bool {
 	return false
 }
 
-// plainName is compiled at its first use, for the same reason as versionText.
+// plainName matches a valid file name. It is compiled on first use to keep startup fast.
 var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 
 // ParseManifest decodes and checks a manifest. In a valid manifest, every name is a direct

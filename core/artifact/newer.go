@@ -8,16 +8,15 @@ import (
 	"sync"
 )
 
-// versionText matches MAJOR.MINOR.PATCH. A pre-release can follow, or the suffix of git describe
-// with the number of commits since the release. Text after a plus sign does not affect which
-// version is newer. It is compiled at its first use, because compiling it at the start would make
-// fleet-host start noticeably later.
+// versionText matches MAJOR.MINOR.PATCH, optionally followed by a pre-release or by the commit count that `git
+// describe` appends. Build metadata after a plus sign is ignored in comparisons. The expression is compiled on
+// first use, because compiling it at startup would noticeably delay fleet-host.
 var versionText = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^v?(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-(\d{1,9})-g[0-9a-f]+|-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]*)?$`)
 })
 
-// Newer reports whether version a is newer than version b. If the versions cannot be
-// compared, it returns false, so a person has to ask for such an update.
+// Newer reports whether version a is newer than version b. If the versions cannot be compared, it returns
+// false, so fleet installs such a version only on request.
 func Newer(a, b string) bool {
 	x, y := versionText().FindStringSubmatch(strings.TrimSuffix(a, "-dirty")), versionText().FindStringSubmatch(strings.TrimSuffix(b, "-dirty"))
 	if x == nil || y == nil {
@@ -75,9 +74,9 @@ func comparePre(a, b string) int {
 
 func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// Offers reports whether the directories contain an artifact, for any platform, whose
-// manifest has a newer version. It does not verify signatures. If it returns false, there
-// is no update, and fleet does not have to ask the machine for its version.
+// Offers reports whether the directories contain an artifact that is newer than the given version, regardless
+// of platform. It does not verify signatures. If it returns false, there is no update, and fleet does not have
+// to ask the machine for its version.
 func Offers(dirs []string, version string) bool {
 	for _, dir := range dirs {
 		for _, p := range Platforms {

@@ -24,7 +24,7 @@ type Artifact struct {
 	Signature []byte // armored SSHSIG
 	ID        string // the content hash
 	SignedBy  string // fingerprint of the key that signed the manifest
-	Path      string // the path of the archive; "" if the archive is not a file of its own
+	Path      string // the path of the archive; "" for an artifact that is unpacked or in a bundle
 	archive   []byte // the verified archive of a bundle
 }
 
@@ -83,7 +83,8 @@ func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
 	return verified(manifest, b, sig, signers)
 }
 
-// verified checks the signature of a manifest, and then parses the manifest. Errors name the path.
+// verified checks the signature of a manifest, and then parses the manifest. `path` is used only in error
+// messages.
 func verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
 	by, err := signers.Verify(manifest, signature)
 	if err != nil {
@@ -96,7 +97,7 @@ func verified(path string, manifest, signature []byte, signers Signers) (*Artifa
 	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by}, nil
 }
 
-// checkArchive compares an archive with the manifest. Errors name the path.
+// checkArchive compares an archive with the manifest. `path` is used only in error messages.
 func (a *Artifact) checkArchive(path string, archive io.Reader) error {
 	h := sha256.New()
 	n, err := io.Copy(h, io.LimitReader(archive, maxArchive+1))
@@ -125,7 +126,7 @@ func refusal(path, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, "artifact_refused", "artifact refused: %s: "+format, append([]any{path}, args...)...)
 }
 
-// ReadFile reads a file of at most limit bytes.
+// ReadFile reads a file. It fails if the file is longer than `limit` bytes.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	f, err := textfile.Open(path)
 	if err != nil {

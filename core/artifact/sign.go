@@ -47,8 +47,8 @@ func (s Signers) Verify(message, armored []byte) (fingerprint string, err error)
 	return s.VerifyIn(wire.NamespaceArtifact, message, armored)
 }
 
-// VerifyIn is like Verify for another namespace. It refuses a signature that was made for
-// another purpose (R37).
+// VerifyIn is like Verify but uses the given namespace. It refuses a signature that was made for a different
+// namespace (R37).
 func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprint string, err error) {
 	sig, err := sshsig.Unarmor(armored)
 	if err != nil {
@@ -92,8 +92,7 @@ func (s Signers) Format() []byte {
 	return b.Bytes()
 }
 
-// Add returns the signers and the key k. If the signers already contain k, it returns them
-// unchanged.
+// Add returns s with k appended, unless s already contains k.
 func (s Signers) Add(k ssh.PublicKey) Signers {
 	for _, have := range s {
 		if bytes.Equal(have.Marshal(), k.Marshal()) {

@@ -33,8 +33,8 @@ type ApprovalRequest struct {
 }
 
 const (
-	// The plane chooses how often to poll and how long the request is valid. These are the
-	// limits for its choice.
+	// The plane chooses how often to poll and how long the request is valid. The client clamps both values to
+	// these limits.
 	minPoll = time.Second
 	maxPoll = time.Minute
 	maxLife = time.Hour
@@ -43,8 +43,8 @@ const (
 	ApprovalOvertime = 30 * time.Second
 )
 
-// AwaitApproval sends an enrollment request and waits until a person has approved or
-// denied it, or until it has expired.
+// AwaitApproval sends an enrollment request and waits until a person has approved or denied it, or until the
+// request has expired.
 func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
 	poll := secret.New("fp_")
 	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.Installation.Hex(), CredentialDigest: r.Credential.Hex(),

@@ -11,16 +11,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Sign signs a wire.ChangeMessage with the person's SSH key and returns the value of
-// wire.HeaderSignature. If touch is true, the plane accepts only a security key that the person
-// touches for this signature.
+// Sign signs a wire.ChangeMessage with the person's SSH key and returns the value of wire.HeaderSignature. If
+// `touch` is true, the person must sign with a security key and touch it.
 type Sign func(ctx context.Context, nonce string, c wire.Change, touch bool) (string, error)
 
-// SignWith sets the function that signs changes of rights (R8). A client without this function can
-// make such changes only for ten minutes after a login.
+// SignWith sets the function that signs changes to access rights (R8). A client without this function can make
+// such changes only for ten minutes after a login.
 func (c *Client) SignWith(f Sign) { c.signer = &signer{sign: f} }
 
-// signer makes one signature at a time, so that a person is asked for one touch at a time.
+// signer serializes signing, so that a person never gets two prompts at once to touch a security key.
 type signer struct {
 	sign Sign
 
@@ -31,12 +30,12 @@ type signer struct {
 	at     time.Time
 }
 
-// reusable is how long the client uses one signature for further transfers. The plane accepts the
-// nonce in the signature for longer.
+// reusable is how long the client reuses one signature to transfer several machines. It is shorter than the
+// lifetime of the signed nonce.
 const reusable = time.Minute
 
-// change sends a request that changes rights (R8). If the plane requires a signature, change signs
-// the request and sends it again.
+// change sends a request that modifies access rights (R8). If the plane demands a signature, the request is
+// signed and sent again.
 func (c *Client) change(ctx context.Context, method, path string, in, out any) error {
 	var body []byte
 	if in != nil {
@@ -62,8 +61,8 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 	s := c.signer
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// If the two paths differ, the request is a transfer. Its signed path does not name the machine,
-	// so one signature is valid for several transfers.
+	// The two paths differ only for a machine transfer. The signed path then omits the machine ID, so one
+	// signature is valid for several transfers.
 	if what.Path != path && what == s.of && (s.touch || !touch) && time.Since(s.at) < reusable {
 		return s.header, nil
 	}

@@ -1,19 +1,18 @@
-// Package planeclient is the client of the plane for persons and automation tokens. It has one
-// method for each endpoint that they are allowed to use. It also waits until a person approves a
-// machine (AwaitApproval). Machines use another client, which is part of agentd.
+// Package planeclient calls the plane's API on behalf of a person or an automation token. It has one method for
+// each endpoint that such callers may use. It can also wait until a person approves a machine (AwaitApproval).
+// Machines use another client, which is part of agentd.
 //
-// The client follows no redirects: a plane never sends one, but a captive portal does, and it
-// must not get the session token. A response that does not come from a plane is reported as such.
+// The client follows no redirects. Planes never send them, and a captive portal must not receive the session
+// token. If a response does not come from a plane, the error says so.
 //
-// A plane that was taken over must not use up the memory of the workstation, or keep a command
-// busy forever:
+// A compromised plane must not be able to exhaust the workstation's memory or keep a command busy forever:
 //
 //   - Every wait has a deadline.
-//   - Every response has a size limit. Compressed responses are refused, because a short one can
-//     contain any amount of data.
+//   - Every response has a size limit. Compressed responses are refused, because a short one can expand to any
+//     amount of data.
 //   - Long lists are read row by row (see rows). Each row has a size limit. If the client returns
 //     the whole list at once, the list has a size limit too.
-//   - A list with several pages must make progress: the sequence numbers of audit entries rise.
+//   - Every page of a list must make progress. For example, audit sequence numbers must increase.
 //
 // The package stores nothing, leaves signatures to its caller (SignWith), and does not import SSH.
 package planeclient
@@ -52,21 +51,21 @@ const (
 	listFor    = 10 * time.Minute
 
 	maxAnswer  = 4 << 20  // bytes
-	maxRefusal = 64 << 10 // bytes, for the response that reports an error
+	maxRefusal = 64 << 10 // size limit for an error response, in bytes
 )
 
-// Options of a Client.
+// Options configures a Client.
 type Options struct {
 	URL      string      // in any form that wire.PlaneURL accepts
-	RootsPEM string      // PEM certificates; SystemRoots or "": the trust store of the operating system
+	RootsPEM string      // PEM certificates; SystemRoots or "" selects the operating system's trust store
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
 	// Automation means that Token comes from a token file. A new login does not replace such a token.
 	Automation bool
 	Gate       secret.Text // the gate token, for a machine that enrolls; can be empty
-	// Context is only used to find shared connections: if it comes from Connections.With, the client
-	// uses those. It can be nil.
+	// If Context comes from Connections.With, the client uses the shared connections. Context has no other
+	// purpose and can be nil.
 	Context context.Context
-	// Proxy replaces HTTPS_PROXY and NO_PROXY, unless it is nil. Do not use it with shared connections.
+	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
 }
 
@@ -79,8 +78,8 @@ type Client struct {
 	http  *http.Client
 	kept  bool // other clients use the same connections (see Connections)
 
-	signer *signer // nil: changes are not signed
-	signed string  // the signature of one request that changes rights; change() copies the client, and sets this field only in the copy
+	signer *signer // signs changes to access rights; nil unless SignWith was called
+	signed string  // the signature for a single request; change() sets it on a copy of the client
 }
 
 // New returns a client. It does not connect yet.
@@ -118,10 +117,11 @@ func New(o Options) (*Client, error) {
 	}}, nil
 }
 
-// URL returns the plane's URL in the form that wire.PlaneURL returns. A login signs this form.
+// URL returns the plane's URL in the form that wire.PlaneURL returns. Login signatures cover the URL in this
+// form.
 func (c *Client) URL() string { return c.url }
 
-// At returns a client with the same token and trust roots for another URL of the plane.
+// At returns a copy of the client that reaches the plane at a different URL.
 func (c *Client) At(plane string) (*Client, error) {
 	u, err := wire.PlaneURL(plane)
 	if err != nil {
@@ -273,7 +273,7 @@ func isJSON(r *http.Response) bool {
 	return strings.TrimSpace(t) == "application/json"
 }
 
-// codeUnreachable is the code of errors about requests that got no complete response.
+// codeUnreachable is the error code for a request that got no complete response.
 const codeUnreachable = "plane_unreachable"
 
 // unreachable returns the error for a request that got no complete response. Its text contains the
@@ -323,8 +323,8 @@ func (c *Client) notAPlane(resp *http.Response) error {
 		WithHint("a captive portal or a proxy may have answered; open a web page in a browser, or ask the network's administrator")
 }
 
-// DeletedError reports that a machine was deleted, when, and by whom. The client's errors about
-// such a machine wrap it.
+// DeletedError reports that a machine was deleted, when, and by whom. Requests about a deleted machine fail
+// with an error that wraps a DeletedError.
 type DeletedError struct{ Deleted wire.Deleted }
 
 func (e *DeletedError) Error() string {
@@ -340,7 +340,7 @@ func (e *DeletedError) Error() string {
 	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At, d.By, last)
 }
 
-// refused converts an error response of the plane to an error with an exit code.
+// refused converts the plane's error response to an error with an exit code.
 func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 	msg := d.Message
 	if msg == "" {

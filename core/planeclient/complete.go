@@ -6,9 +6,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// complete reports whether a successful response has its required fields. A server that is not a
-// plane, or a plane with a fault, could answer {}. fleet must not store or show the missing values
-// as if they were empty.
+// complete reports whether a successful response has its required fields. A server that is not a plane, or a
+// faulty plane, could answer {}. fleet must not store or show the missing values as if they were empty.
 func complete(out any) bool {
 	switch a := out.(type) {
 	case *wire.Version:

@@ -12,11 +12,11 @@ import (
 // maxConnections limits how many planes Connections remembers.
 const maxConnections = 16
 
-// Connections keeps connections to planes, for a process that runs many commands. Two clients share
-// a connection if they have the same URL and verify the plane with the same root certificates. They
-// do not share tokens: every request contains the token of its client. An idle connection is closed
-// after 90 seconds of wall clock time, so an old connection is not used after the computer has
-// slept. The zero value is ready to use.
+// Connections is a pool of connections to planes, for use by a process that runs many commands. Two clients
+// share a connection if they have the same URL and verify the plane with the same root certificates. They do
+// not share tokens: every request contains the token of its client. An idle connection is closed after 90
+// seconds of wall clock time, so an old connection is not used after the computer has slept. The zero value is
+// ready to use.
 type Connections struct {
 	mu sync.Mutex
 	by map[string]*http.Transport // the key is the URL and the root certificates
@@ -29,8 +29,8 @@ func (k *Connections) With(ctx context.Context) context.Context {
 	return context.WithValue(ctx, connectionsKey{}, k)
 }
 
-// transport returns the HTTP transport for a client. If kept is true, other clients share it.
-// Otherwise it belongs to this client alone.
+// transport returns the HTTP transport for a client. `kept` reports whether the transport is shared with other
+// clients.
 func transport(ctx context.Context, url, roots string, create func() *http.Transport) (t *http.Transport, kept bool) {
 	var k *Connections
 	if ctx != nil {
@@ -45,7 +45,7 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	if t := k.by[key]; t != nil {
 		return t, true
 	}
-	if len(k.by) >= maxConnections { // most entries are outdated by now, and the others are created again
+	if len(k.by) >= maxConnections { // start over: most entries are stale, and the rest are recreated on demand
 		for _, t := range k.by {
 			t.CloseIdleConnections()
 		}
@@ -76,7 +76,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	var reused atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { reused.Store(i.Reused) }}
 	results := make(chan result)
-	try := func(req *http.Request) { // ends with the request's context, which every caller cancels
+	try := func(req *http.Request) { // returns at the latest when the caller cancels the request's context
 		resp, err := c.http.Do(req)
 		select {
 		case results <- result{resp, err}:

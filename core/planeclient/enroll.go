@@ -33,12 +33,12 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	return a, nil
 }
 
-// longestPage is the maximum length of a web address from the plane, without the host, in bytes.
-// fleet shows the address as a QR code, and that fails if the address is too long.
+// longestPage limits the path and query of a URL from the plane, in bytes. fleet shows the URL as a QR code,
+// which has limited capacity.
 const longestPage = 1024
 
-// own returns a link of the plane with the host that the client uses. A plane that was taken over
-// can therefore not send a person to another host.
+// own rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane
+// cannot send a person elsewhere.
 func (c *Client) own(link string) string {
 	u, err := url.Parse(link)
 	if err != nil || !strings.HasPrefix(u.Path, "/") {
@@ -51,8 +51,8 @@ func (c *Client) own(link string) string {
 	return c.url + page
 }
 
-// PollEnroll asks whether a person has approved an enrollment request. poll is the secret of that
-// request. If the request ended without approval, the error has the code wire.CodeUnauthorized.
+// PollEnroll asks whether a person has approved an enrollment request. `poll` is the secret of that request. If
+// the request ended without approval, the error has the code wire.CodeUnauthorized.
 func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.EnrollPollAnswer, err error) {
 	as := c.As(poll)
 	err = as.do(ctx, "POST", wire.PathEnrollPoll, struct{}{}, &a)

@@ -15,7 +15,7 @@ import (
 
 // Machines returns the machines that the filter selects, sorted by name and then by ID.
 func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machines, error) {
-	all := []wire.Machine{} // not nil, which would be null in JSON
+	all := []wire.Machine{} // an empty list must encode as [], not null
 	memory := 0
 	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
 		memory += size
@@ -50,8 +50,8 @@ func SortMachines(m []wire.Machine) {
 	})
 }
 
-// EachMachine calls each() for every machine of EachPage. memory is approximately how much memory
-// the machine needs, in bytes. head is the last response without its list of machines.
+// EachMachine is like EachPage, but calls each() once per machine. `memory` is the machine record's approximate
+// size in bytes. `head` is the last response without its list of machines.
 func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each func(m wire.Machine, memory int) error) (head wire.Machines, err error) {
 	err = c.eachPage(ctx, f, func(p *machinePage) error {
 		for _, m := range p.Machines.Machines {
@@ -66,11 +66,11 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 	return head, err
 }
 
-// EachPage calls each() at least once, with consecutive parts of the selected machines, sorted by
-// name and ID. A machine that is renamed meanwhile can be in two parts or in none.
+// EachPage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
+// least one page. A machine that is renamed during the listing can appear twice or not at all.
 //
-// An older plane sends no pages and does not sort by name. EachPage then sorts about 100,000
-// machines at a time.
+// Older planes neither paginate nor sort by name. EachPage then sorts the machines itself, in batches of about
+// 100,000.
 func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(wire.Machines) error) error {
 	return c.eachPage(ctx, f, func(p *machinePage) error {
 		doc := p.Machines
@@ -79,7 +79,7 @@ func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(w
 	})
 }
 
-// sortMemory limits the memory for sorting the list of an older plane, in bytes.
+// sortMemory is how many bytes may be used to sort an older plane's list.
 const sortMemory = 256 << 20
 
 // machinePage is the outcome of one request.
@@ -122,7 +122,8 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 	return page.err
 }
 
-// machineQueries returns the query that every plane accepts, and the query for the first page.
+// machineQueries returns two queries for the first request. Every plane accepts `basic`. `full` adds pagination
+// and the filters that only newer planes support.
 func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	basic, full = url.Values{}, url.Values{}
 	for k, v := range map[string]string{
@@ -149,8 +150,9 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	return basic, full
 }
 
-// fetchPage sends one request. If the response is a whole list that is too long for sortMemory,
-// overflow() gets all parts but the last. If overflow is nil, the response must be a page.
+// fetchPage sends one request. If an older plane answers with a list that exceeds sortMemory, fetchPage splits
+// the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
+// the response must fit within maxPage.
 func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -163,7 +165,7 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		if !complete(&m) {
 			return c.incomplete()
 		}
-		// An older plane does not know these conditions.
+		// Apply these filters here too, because older planes do not support them.
 		if f.Accepting != nil && m.Accepting != *f.Accepting || f.Owner != "" && m.Owner != f.Owner || f.Readiness != "" && m.Readiness.State != f.Readiness {
 			return nil
 		}
@@ -185,7 +187,7 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	return p
 }
 
-// memoryOf estimates the memory of a machine whose JSON has this size, in bytes.
+// memoryOf estimates how many bytes m occupies in memory. `size` is the length of its JSON.
 func memoryOf(m *wire.Machine, size int) int {
 	return size + 1<<10 + 128*(len(m.Labels)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
 }

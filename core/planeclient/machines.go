@@ -26,7 +26,7 @@ func (c *Client) askMachine(ctx context.Context, method, id, action string, in a
 
 func (c *Client) checkMachine(asked, got string, err error) error {
 	var gone *DeletedError
-	if errors.As(err, &gone) { // fleet removes the link of a deleted machine
+	if errors.As(err, &gone) { // check this ID too, because fleet removes its link to a deleted machine
 		got = gone.Deleted.Machine
 	}
 	if (err == nil || gone != nil) && got != asked {
@@ -62,16 +62,15 @@ func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Mach
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
 }
 
-// Log returns the log that a machine uploaded last.
+// Log returns the machine's most recently uploaded log.
 func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
 	log, err := ask[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
 	return log, c.checkMachine(id, log.Machine, err)
 }
 
-// AskToRotate asks a machine to rotate its credential. If the plane has already stored such a
-// request for the machine, it does not replace it. If the credential is younger than olderThan, the
-// plane stores no request, and the returned machine has none. kind is the kind of the new
-// credential, or "" for the current kind.
+// AskToRotate asks a machine to rotate its credential. If a rotation request is already pending, the plane
+// keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` selects the kind
+// of the new credential; "" keeps the current kind.
 func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
 }

@@ -9,9 +9,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Names returns the first sorted names of machines that start with prefix, at most wire.MaxPage.
-// Every word is a valid name, so it is safe in a shell. With an older plane, the error has the code
-// wire.CodeNotFound.
+// Names returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
+// dropped, so the result is safe to use in a shell. Older planes answer with wire.CodeNotFound.
 func (c *Client) Names(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.words(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
 }
@@ -31,9 +30,9 @@ func (c *Client) words(ctx context.Context, path, prefix string, valid func(stri
 	return w, err
 }
 
-// Resolve returns the machine for each word that is the ID, the name or a prefix of the name of
-// exactly one machine. It sends one request for wire.MaxResolve words. With an older plane, the
-// error has the code wire.CodeNotFound.
+// Resolve maps words to machines. A word can be an ID, a name or a name prefix, and is left out unless it
+// matches exactly one machine. Each request carries up to wire.MaxResolve words. Older planes answer with
+// wire.CodeNotFound.
 func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
@@ -59,8 +58,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 	return found, nil
 }
 
-// Overview returns what needs a person. With an older plane, the error has the code
-// wire.CodeNotFound.
+// Overview summarizes the problems that need a person's attention. Older planes answer with wire.CodeNotFound.
 func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
 	return ask[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
 }

@@ -13,9 +13,8 @@ func orderPath(machine, id string) string {
 	return wire.PathOrders + "/" + url.PathEscape(machine) + "/" + url.PathEscape(id)
 }
 
-// SubmitOrder leaves an order at the plane. If the plane already has the same order with this ID
-// for the machine, it answers with that order and creates no second one. If the answer to the first
-// request is lost, SubmitOrder can therefore safely send the request once more.
+// SubmitOrder submits an order to the plane, and retries once if no answer arrives. The retry is safe, because
+// the plane recognizes a repeated order by its ID and returns the existing record.
 func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (wire.OrderRecord, error) {
 	for again := false; ; again = true {
 		o, err := c.askOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
@@ -30,7 +29,7 @@ func (c *Client) Order(ctx context.Context, machine, id string) (wire.OrderRecor
 	return c.askOrder(ctx, "GET", orderPath(machine, id), nil, machine, id)
 }
 
-// CancelOrder cancels an order that waits.
+// CancelOrder cancels an order that is still waiting.
 func (c *Client) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
 	return c.askOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
 }
@@ -45,9 +44,8 @@ func (c *Client) askOrder(ctx context.Context, method, path string, in any, mach
 	return o, c.withoutOrders(ctx, err)
 }
 
-// withoutOrders finds out what a "not found" error means. The plane either does not have the order,
-// or is too old for orders. If it is too old, withoutOrders returns an error that says so, and
-// otherwise err.
+// withoutOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
+// Otherwise it returns err unchanged.
 func (c *Client) withoutOrders(ctx context.Context, err error) error {
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
 		return err
@@ -62,8 +60,8 @@ func errNoOrders(url string) error {
 	return fault.New(fault.Refused, "no_orders", "the plane %s is too old for orders", url).WithHint("ask the operator of the plane to update planed")
 }
 
-// EachOrder calls each() for every order that the filter selects, the latest first. memory is
-// approximately how much memory the order needs, in bytes.
+// EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's
+// approximate size in bytes.
 func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
 	ctx, cancel := context.WithTimeout(ctx, listFor)
 	defer cancel()
@@ -106,7 +104,7 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	return head.Next, err
 }
 
-// Orders returns all orders that the filter selects, the latest first.
+// Orders returns all orders that the filter selects, newest first.
 func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
 	all, memory := []wire.OrderRecord{}, 0
 	err := c.EachOrder(ctx, f, func(o wire.OrderRecord, size int) error {

@@ -35,8 +35,8 @@ func (c *Client) UnlockPerson(ctx context.Context, name string) (wire.PersonChan
 	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock", struct{}{})
 }
 
-// UnlockPersonSince unlocks a person, and removes the keys that the person got since the given
-// time. It does not remove the keys whose fingerprints the caller lists in keep.
+// UnlockPersonSince unlocks a person and removes the keys that were added since the given time, except those
+// whose fingerprints are in `keep`.
 func (c *Client) UnlockPersonSince(ctx context.Context, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
 	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, Keep: keep})
 }

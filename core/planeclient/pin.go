@@ -65,8 +65,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		DisableKeepAlives:      true,
 		TLSClientConfig: &tls.Config{
 			MinVersion: tls.VersionTLS13,
-			// VerifyConnection verifies the chain instead, with the pinned root and not with
-			// the trust store of the operating system.
+			// Skip the default verification. VerifyConnection checks the chain against the pinned root instead.
 			InsecureSkipVerify: true,
 			VerifyConnection: func(cs tls.ConnectionState) error {
 				found, err := pinned(cs.PeerCertificates, want, req.URL.Hostname())
@@ -88,8 +87,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Load().Raw})), nil
 }
 
-// pinned finds the root certificate that matches the pin in the chain. It then verifies the chain
-// with this root alone.
+// pinned searches the chain for the pinned root certificate, and verifies the chain against that root alone.
 func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x509.Certificate, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("the plane presented no certificate")

@@ -25,11 +25,10 @@ const (
 	maxKept = 512 << 20
 )
 
-// rows sends a GET request for a JSON object with a long array. field is the name of the array.
-// rows calls each() for every element as soon as it has arrived. size is the approximate length of
-// its JSON in bytes. rows decodes all other fields into head. The fields that complete() requires
-// must come before the array. If the response ends early, rows returns an error, but has already
-// called each() for the elements before that.
+// rows fetches a JSON object and streams the array named `field`. It calls each() for every element as it
+// arrives, passing the approximate length of the element's JSON in bytes. All other fields are decoded into
+// `head`. The fields that complete() requires must precede the array. If the response is cut off, rows returns
+// an error, but each() may already have been called.
 func rows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
 	resp, err := c.open(ctx, "GET", path, nil)
 	if err != nil {
@@ -38,11 +37,11 @@ func rows[T any](ctx context.Context, c *Client, path, field string, head any, e
 	return readRows(ctx, c, resp, field, head, each)
 }
 
-// readRows is like rows, for a response. It closes the body.
+// readRows is like rows, but reads from an existing response. It closes the body.
 func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
 	defer resp.Body.Close()
 	in := &values{r: bufio.NewReader(resp.Body)}
-	var refused error // an error that is not about reading or decoding
+	var refused error // the error from each() or checkComplete, which is returned unchanged
 	var row T
 	element := func() error {
 		if err := decodeNext(in, &row); err != nil {
@@ -57,7 +56,7 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 		if fields++; err != nil || fields > maxOthers+1 {
 			return cmp.Or(err, errSyntax)
 		}
-		if !strings.EqualFold(name, field) { // like encoding/json, ignore upper and lower case
+		if !strings.EqualFold(name, field) { // ignore case, as encoding/json does
 			return decodeField(in, head)
 		}
 		if refused = c.checkComplete(head); refused != nil {
@@ -98,7 +97,7 @@ func fieldName(in *values) (name string, err error) {
 	return name, in.expect(':')
 }
 
-// decodeField decodes the field whose name was just read into head.
+// decodeField decodes the current field's value into `head`. Call it right after fieldName.
 func decodeField(in *values, head any) error {
 	start := "{" + string(in.value) + ":"
 	text, err := in.next()

@@ -18,7 +18,7 @@ type values struct {
 	value []byte
 }
 
-// peek skips white space, and returns the next byte without reading it.
+// peek skips white space, and returns the next byte without consuming it.
 func (v *values) peek() (byte, error) {
 	for range maxRow {
 		c, err := v.r.ReadByte()
@@ -44,7 +44,7 @@ func (v *values) expect(want byte) error {
 	return err
 }
 
-// list reads an array or an object. element must read one element or field.
+// list reads an array or an object. Each call to element() must read one element or field.
 func (v *values) list(open, end byte, element func() error) error {
 	if err := v.expect(open); err != nil {
 		return err
@@ -68,8 +68,8 @@ func (v *values) list(open, end byte, element func() error) error {
 
 var punctuation = [256]bool{'"': true, '\\': true, ',': true, ':': true, '{': true, '}': true, '[': true, ']': true}
 
-// next returns the text up to the comma, colon or bracket behind the next value. The text has at
-// most maxRow bytes, and is valid until the next call.
+// next returns the text of the next value, without the delimiter that follows it. The text is at most maxRow
+// bytes long, and is valid until the next call.
 func (v *values) next() ([]byte, error) {
 	v.value = v.value[:0]
 	depth, quoted, escaped := 0, false, false

@@ -9,7 +9,7 @@ import (
 // input is a document and a position in it.
 type input struct {
 	data []byte
-	text string // a copy of data; decoded strings are parts of it
+	text string // a copy of data; decoded strings are substrings of this copy
 	at   int
 }
 
@@ -46,7 +46,7 @@ func (in *input) list(open, end byte, element func() bool) bool {
 	return false
 }
 
-// ordinary has the bytes that stand for themselves in a string.
+// ordinary marks the ASCII bytes that need no escaping in a JSON string.
 var ordinary = func() (is [256]bool) {
 	for c := ' '; c < utf8.RuneSelf; c++ {
 		is[c] = c != '"' && c != '\\'
@@ -54,7 +54,7 @@ var ordinary = func() (is [256]bool) {
 	return is
 }()
 
-// string reads a string. encoding/json decodes strings with escapes or with characters beyond ASCII.
+// string reads a JSON string. It falls back to encoding/json for escapes and non-ASCII characters.
 func (in *input) string() (string, bool) {
 	start, text, plain := in.at, in.text, true
 	if !in.takeByte('"') {

@@ -1,9 +1,9 @@
 // Package quickjson decodes the rows of long lists several times as fast as encoding/json.
 //
-// The result is always the result of encoding/json. This package reads only the form that
-// json.Marshal writes for the same type: no white space, and known fields in their order, each at
-// most once. At the first difference, it discards its work and calls json.Unmarshal. So all errors
-// and all unusual cases come from encoding/json. FuzzDecode compares the two.
+// The result is always identical to that of encoding/json. The fast path accepts only what json.Marshal writes
+// for the same type: no white space, and known fields in declaration order, each at most once. On any other
+// input, Decode starts over with json.Unmarshal, so encoding/json handles all errors and unusual cases.
+// FuzzDecode compares the two decoders.
 //
 // The package must not know what the documents mean.
 package quickjson
@@ -18,8 +18,8 @@ import (
 	"sync"
 )
 
-// Decode sets *v to its zero value, and then does what json.Unmarshal does. The strings in *v can
-// share one copy of data. Clone a string that is kept much longer than the rest of *v.
+// Decode sets *v to its zero value, and then does what json.Unmarshal does. The decoded strings may all point
+// into one copy of `data`. Clone any long-lived string, or it will keep that whole copy in memory.
 func Decode[T any](data []byte, v *T) error {
 	if Try(data, v) {
 		return nil
@@ -28,8 +28,8 @@ func Decode[T any](data []byte, v *T) error {
 	return json.Unmarshal(data, v)
 }
 
-// Try is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests
-// use it to show that a type gets the quick decoder.
+// Try is Decode without the fallback to encoding/json. If it returns false, *v is undefined. Tests use it to
+// check that a type takes the fast path.
 func Try[T any](data []byte, v *T) bool {
 	t := reflect.TypeFor[T]()
 	d, ok := decoders.Load(t)
@@ -43,8 +43,8 @@ func Try[T any](data []byte, v *T) bool {
 
 var decoders sync.Map // reflect.Type → decoder
 
-// decoder reads one value into v, which is zero. It returns false to leave the whole document to
-// encoding/json.
+// decoder reads one JSON value into v, which must hold its zero value. If it returns false, encoding/json
+// decodes the whole document instead.
 type decoder func(in *input, v reflect.Value) bool
 
 func unsupported(*input, reflect.Value) bool { return false }
@@ -53,7 +53,7 @@ func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// compile returns the decoder of a type. outer has the types that contain t.
+// compile returns a decoder for t. `outer` lists the enclosing types, to detect recursion.
 func compile(t reflect.Type, outer []reflect.Type) decoder {
 	switch {
 	case slices.Contains(outer, t), t == reflect.TypeFor[json.Number]():
@@ -145,13 +145,13 @@ func array(elem decoder) decoder {
 }
 
 type field struct {
-	key    string // with the quotes and the colon
+	key    string // the JSON name, including the quotes and the colon
 	index  []int
 	decode decoder
 }
 
-// object returns the decoder of a struct. Each field needs a tag with a unique name of lower-case
-// letters, digits and underscores, so that the rules of encoding/json for other names do not matter.
+// object returns a decoder for a struct. Every field must have a unique JSON name that consists of lower-case
+// letters, digits and underscores. Other structs are left to encoding/json, whose naming rules are complex.
 func object(t reflect.Type, outer []reflect.Type) decoder {
 	fields, ok := appendFields(nil, t, nil, outer)
 	if !ok {

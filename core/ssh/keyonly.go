@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// keySeen is the error that ends a handshake before the login.
+// keySeen is the error that aborts a handshake once the host key is known, before the login.
 type keySeen struct{ peer *Peer }
 
 func (keySeen) Error() string { return "the connection was only for the host key" }
 
-// HostKey connects like Connect, but hangs up when the target has signed the key exchange with its host
+// HostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host
 // key. fleet logs in only to jump hosts. The caller can pin the key with Decide and Peer.Confirm.
 func (k *Connector) HostKey(ctx context.Context, host string, flags sshconfig.Flags, c Confirmation) (*Peer, error) {
 	c.keyOnly = true

@@ -115,8 +115,8 @@ func pruneAudit(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// parseBefore parses the value of --before. want selects the entries to remove. seq is
-// 0 if the value is a time.
+// parseBefore parses the value of --before. want() selects the entries to remove. seq is 0 if the value is a
+// time.
 func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err error) {
 	if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
 		return seq, func(e wire.AuditEntry) bool { return e.Seq < seq }, nil

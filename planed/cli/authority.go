@@ -28,7 +28,7 @@ type authorityDoc struct {
 	TrustDomain  string         `json:"trust_domain"`
 	Root         certificateDoc `json:"root"`
 	Intermediate certificateDoc `json:"intermediate"`
-	// Trusted are the other trusted roots, while a root is replaced.
+	// Trusted lists the additional roots that are trusted during a root rotation.
 	Trusted []certificateDoc `json:"trusted"`
 }
 

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// checkDamaged is planed check for a store that does not open. It reports which audit entries can be saved.
+// checkDamaged implements `planed check` for a damaged store. It reports which audit entries can be salvaged.
 func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	dir := filepath.Dir(damage.Path)
 	r, err := datadir.Salvage(dir, io.Discard)
@@ -42,7 +42,7 @@ func remainsWords(r store.Remains) string {
 	return words + ", up to the end of the log"
 }
 
-// exportDamaged is planed audit export for a store that does not open.
+// exportDamaged implements `planed audit export` for a damaged store.
 func exportDamaged(c *command.Call, damage *store.DamagedError) error {
 	return showExport(c, func(w io.Writer) error {
 		r, err := datadir.Salvage(filepath.Dir(damage.Path), w)

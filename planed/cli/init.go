@@ -63,8 +63,7 @@ func runInit(ctx context.Context, c *command.Call) error {
 	return nil
 }
 
-// loginName is the name of the account if it is a valid name, and otherwise
-// "owner".
+// loginName returns the current user's name, or "owner" if that is not a valid name for a person.
 func loginName() string {
 	if u, err := user.Current(); err == nil && wire.CheckName(u.Username) == nil {
 		return u.Username

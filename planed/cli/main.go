@@ -58,8 +58,8 @@ func App(version string) *command.App {
 	}
 }
 
-// keepOwner changes all commands so that new files in the data directory belong to
-// the owner of the directory, even if root runs the command.
+// keepOwner wraps all commands so that new files in the data directory belong to the owner of the directory,
+// even if root runs the command.
 func keepOwner(commands []*command.Command) {
 	for _, k := range commands {
 		keepOwner(k.Sub)

@@ -188,9 +188,9 @@ func backup(ctx context.Context, file string, m admin.Maintenance) error {
 	})
 }
 
-// createFile creates a file with mode 0600. The caller's function write() writes and checks the
-// content in a temporary file, which then gets the final name. An existing file is never replaced.
-// The parameter "does" is the task that error messages name, for example "write the backup".
+// createFile creates a file with mode 0600, and never replaces an existing one. write() fills and verifies a
+// temporary file, which then gets the final name. `does` describes the task in error messages, for example
+// "write the backup".
 func createFile(path, does string, write func(f *os.File) error) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot %s: %s already exists and is never overwritten", does, path)
@@ -253,8 +253,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.`
 	}
 }
 
-// printRestored prints the report. audit is the path of the copy of the audit log,
-// or empty if none was used.
+// printRestored prints the report. `audit` is the --replay-audit file, or "" if none was given.
 func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }

@@ -14,8 +14,7 @@ import (
 
 const schemaNewRoot = "fleet.plane-new-root/v1"
 
-// newRootDoc is the document fleet.plane-new-root/v1, with a root that is ready for
-// fleet rotate ca.
+// newRootDoc is the document fleet.plane-new-root/v1. It describes a root that is ready for `fleet rotate ca`.
 type newRootDoc struct {
 	Schema  string         `json:"schema"`
 	Root    certificateDoc `json:"root"`

@@ -180,7 +180,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 	return s.Run(ctx, hup)
 }
 
-// mtlsURL checks the value of --mtls-url. The certificate of the plane must cover its host.
+// mtlsURL checks the value of --mtls-url. The plane's certificate must cover the URL's host.
 func mtlsURL(given string, plane datadir.Plane) (string, error) {
 	if given == "" {
 		return "", nil

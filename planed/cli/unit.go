@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// unitHint returns the remedy for an error that the sandbox of contrib/units/planed.service can cause.
-// It returns "" for other errors.
+// unitHint suggests a fix if the systemd sandbox in contrib/units/planed.service may have caused err. Otherwise
+// it returns "".
 func unitHint(err error) string {
 	const add = "run systemctl edit planed, and add below [Service]:\n"
 	denied, missing := errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist)

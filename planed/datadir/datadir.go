@@ -2,13 +2,11 @@
 //
 // # Interrupted initialization
 //
-// The last step of Init links the file plane.json into place. A directory with this
-// file belongs to a plane, and Init never touches it again. In its first step, Init
-// writes init.json, which says what is being created. A directory with only this
-// file belongs to an interrupted Init. The next Init with the same options
-// continues: it keeps the existing root key and certificate, because somebody may
-// have noted the pin, and creates the rest again. A lock prevents two calls of Init
-// from running at once.
+// Init first writes init.json, which records the options, and finishes by linking plane.json into place. Init
+// never touches a directory that has plane.json. If a directory has init.json but no plane.json, Init was
+// interrupted, and running it again with the same options resumes the work. The second run keeps the root key
+// and certificate, because somebody may have noted the pin, and recreates everything else. A lock prevents
+// concurrent runs.
 package datadir
 
 import (
@@ -49,7 +47,7 @@ const (
 	fileRootKey         = "root.key"
 	fileIntermediate    = "intermediate.pem"
 	fileIntermediateKey = "intermediate.key"
-	fileRoots           = "roots.pem" // further trusted roots, while a root is replaced
+	fileRoots           = "roots.pem" // additional trusted roots during a root rotation
 	fileInvitation      = "owner.invite"
 	FileNotified        = "notified.json"
 	FileSocket          = "admin.sock"
@@ -67,11 +65,10 @@ type Plane struct {
 	CAPin     string    `json:"ca_pin"`
 	Owner     string    `json:"owner"` // the person whom recover-owner invites
 	CreatedAt wire.Time `json:"created_at"`
-	// TrustDomain is the trust domain in the SPIFFE IDs of machines. If it is
-	// missing in an old file, it is derived from the URL.
+	// TrustDomain is the trust domain in the SPIFFE IDs of machines. Old files lack this field, so Load derives
+	// it from the URL.
 	TrustDomain string `json:"trust_domain,omitempty"`
-	// Former are the previous URLs of the plane, latest first. Some machines possibly still use
-	// them.
+	// Former lists the plane's previous URLs, newest first. Some machines may still use them.
 	Former []string `json:"former,omitempty"`
 }
 
@@ -93,7 +90,7 @@ type Options struct {
 	Now     time.Time
 }
 
-// Made is what Init created.
+// Made describes what Init created.
 type Made struct {
 	Plane      Plane
 	RootKey    string
@@ -261,9 +258,8 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 	return cert, key, durable.WriteFile(filepath.Join(dir, FileRootCert), ca.EncodeCert(cert), 0o644)
 }
 
-// InviteOwner creates an invitation for an owner, writes it to the directory and voids the previous
-// one. If alone is true, it also locks out everybody who could log in as an owner until now (see
-// store.Invitation).
+// InviteOwner creates an invitation for an owner, writes it to the directory and voids the previous one. If
+// `alone` is true, it also locks out everybody who could log in as an owner until now (see store.Invitation).
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
@@ -300,7 +296,7 @@ func Load(dir string) (Plane, error) {
 	return p, nil
 }
 
-// Update changes plane.json with one rename.
+// Update modifies plane.json atomically.
 func Update(dir string, change func(*Plane)) (Plane, error) {
 	p, err := Load(dir)
 	if err != nil {
@@ -326,7 +322,7 @@ func Open(dir string) (Plane, error) {
 	return p, err
 }
 
-// KeyError is the error for a key of the intermediate that cannot be opened.
+// KeyError reports that the intermediate's private key cannot be opened.
 type KeyError struct{ Err error }
 
 func (e *KeyError) Error() string {
@@ -350,8 +346,8 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A new root is in use as soon as plane.json pins it. If a crash interrupted UseNextRoot after
-	// that, the files of this root still have the names of a next root.
+	// A new root is in use as soon as plane.json pins it. If a crash interrupted UseNextRoot after that, the
+	// new certificates are still in the *.next.pem files.
 	if ca.Pin(root) != p.CAPin && next != nil && ca.Pin(next) == p.CAPin {
 		root, next = next, nil
 		if inter.CheckSignatureFrom(root) != nil && len(cross) > 0 {

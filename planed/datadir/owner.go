@@ -8,10 +8,9 @@ import (
 	"syscall"
 )
 
-// KeepOwner gives the files that root creates in the data directory to the owner of the
-// directory, because planed runs as that account and must read them. Call it before a
-// command, and the returned function after it. Files that already belonged to root
-// before the command keep their owner.
+// KeepOwner ensures that files created by the root user belong to the data directory's owner, because planed
+// runs as that account and must read them. Call KeepOwner before a command and after() when the command is
+// done. Files that belonged to root before the command are left alone.
 func KeepOwner(dir string) (after func() error) {
 	nothing := func() error { return nil }
 	st, err := os.Stat(dir)
@@ -46,9 +45,8 @@ func rootFiles(dir string) map[string]fs.FileInfo {
 	return files
 }
 
-// ofRoot reports whether a regular file belongs to root and has no other hard link. A file with
-// another hard link could be a system file that the owner of the directory has linked into it, to
-// become the owner of the file with the help of KeepOwner.
+// ofRoot reports whether a regular file belongs to root and has no other hard link. Without the link check, the
+// directory's owner could hard-link a system file into the directory and trick KeepOwner into handing it over.
 func ofRoot(st fs.FileInfo) bool {
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	return ok && st.Mode().IsRegular() && sys.Uid == 0 && sys.Nlink == 1

@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/planed/keystore"
 )
 
-// staged is the name of a new certificate until its key is in place.
+// staged is the temporary file that holds a new intermediate certificate until its key is in place.
 const staged = fileIntermediate + ".new"
 
-// RootKey opens the key of the root. An empty name means the file that Init wrote.
+// RootKey opens the root's private key. An empty name means the file that Init wrote.
 func RootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	if name == "" {
 		name = filepath.Join(dir, fileRootKey)
@@ -39,9 +39,8 @@ type Renewal struct {
 	keyFile     []byte
 }
 
-// NewIntermediate creates an intermediate under the root, in memory. With an empty
-// uri, it generates a key. Otherwise it uses the key in the token that uri names,
-// and creates the key there if create is set.
+// NewIntermediate creates an intermediate certificate in memory, signed by the root. If uri is empty, it
+// generates a key. Otherwise uri names a key in a hardware token, and `create` allows that key to be created.
 func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*Renewal, error) {
 	pub, ok := rootKey.Public().(*ecdsa.PublicKey)
 	if !ok || !pub.Equal(root.PublicKey) {
@@ -73,9 +72,9 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 	return r, err
 }
 
-// Use installs the intermediate in the data directory. It writes the certificate under a
-// temporary name, then writes the key, and then renames the certificate. If a crash prevents
-// the rename, the function finish() renames it when the authority is read the next time.
+// Use installs the intermediate in the data directory. It writes the certificate under a temporary name, then
+// writes the key, and then renames the certificate. If a crash prevents the rename, finish() completes it the
+// next time the authority is read.
 func (r *Renewal) Use(dir string) error {
 	if err := durable.WriteFile(filepath.Join(dir, staged), ca.EncodeCert(r.Certificate), 0o644); err != nil {
 		return err

@@ -23,7 +23,7 @@ import (
 const (
 	nextRoot           = "root.next.pem"
 	nextIntermediate   = "intermediate.next.pem"
-	formerIntermediate = "intermediate.former.pem" // the intermediate's certificate as issued by the former root
+	formerIntermediate = "intermediate.former.pem" // the intermediate's certificate issued by the former root
 )
 
 func readCert(dir, name string) (*x509.Certificate, error) {
@@ -106,7 +106,7 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot write the root key: %w", err)
 	}
-	// Write the root last, so that it never exists without its cross-certificate.
+	// Write the root last, so that it never exists without the cross-signed intermediate.
 	if err := durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644); err != nil {
 		return nil, err
 	}

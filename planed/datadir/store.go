@@ -27,10 +27,9 @@ func createStore(dir string) (store.Store, error) {
 	return openStore(filepath.Join(dir, FileStore), bolt.Options{Create: true, Offline: true})
 }
 
-// OpenStore opens the store of the plane in dir. offline is for maintenance while
-// the plane is stopped: the store then keeps the recorded time at which the plane
-// last worked.
-// It also loads no machines (bolt.Options.Unloaded).
+// OpenStore opens the plane's store in dir. Set `offline` for maintenance while the plane is stopped. An
+// offline store does not update the plane's last-alive time, and does not load machines into memory
+// (bolt.Options.Unloaded).
 func OpenStore(dir string, offline bool) (store.Store, error) {
 	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline})
 	if errors.As(err, new(*store.DamagedError)) {
@@ -53,6 +52,6 @@ func OpenBackup(path string, now func() time.Time) (store.Backup, error) {
 	return openStore(path, bolt.Options{Offline: true, Unloaded: true, Backup: true, Now: now})
 }
 
-// MarkBackup marks a copy that store.Maintenance.Backup wrote, so that no plane
-// uses it as its store.
+// MarkBackup marks a file written by store.Maintenance.Backup as a backup, so that no plane opens it as a live
+// store.
 func MarkBackup(path string, at time.Time) error { return bolt.MarkBackup(path, at) }

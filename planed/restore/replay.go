@@ -16,10 +16,10 @@ import (
 // chain reads the entries of an audit log in order. It verifies that they continue the audit log in
 // the backup.
 type chain struct {
-	head  wire.AuditHead // last entry of the backup at first, then the last entry that was read
+	head  wire.AuditHead // the last verified entry; initially the backup's last entry
 	met   bool           // the last entry of the backup was found in the log
 	at    *wire.Time
-	apply func(wire.AuditEntry) error // gets each verified entry that the backup does not have
+	apply func(wire.AuditEntry) error // called for each verified entry that the backup does not have
 }
 
 func (c *chain) add(e wire.AuditEntry) error {
@@ -50,9 +50,9 @@ type target interface {
 	store.Persons
 }
 
-// fate is what happened to a machine since the backup.
+// fate records what has happened to a machine since the backup.
 type fate struct {
-	admitted bool // the machine was admitted, or admitted again with a secret that the backup does not know
+	admitted bool // the machine was admitted or readmitted, so the backup lacks its credential
 	promoted int
 	deleted  bool
 }
@@ -74,8 +74,8 @@ func (p *replay) fate(id string) *fate {
 	return f
 }
 
-// apply repeats the change of an entry if it deleted, removed, locked, unlocked or
-// transferred something. It also records what happened to machines.
+// apply replays an entry that deleted, removed, locked, unlocked or transferred something. It also updates the
+// fate of the affected machine.
 func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	by := machine.By{Actor: e.Actor, Owner: true}
 	kind, name, _ := strings.Cut(e.Subject, ":")
@@ -158,8 +158,8 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	}
 	switch {
 	case errors.Is(err, store.ErrLastOwner):
-		// Without this person or key, no owner could log in. The change is therefore not repeated,
-		// even if it removed a stolen key.
+		// Without this person or key, no owner could log in. Skip the change, even if its purpose was to remove
+		// a stolen key.
 		p.not(e, "the backup has no other owner who can log in; if a thief possibly has this owner's key, run planed recover-owner --lock-others before you start the plane")
 		return nil
 	case err == nil && list != nil:
@@ -181,8 +181,8 @@ func ignore(err, what error) error {
 	return err
 }
 
-// name lists the machines that the restored plane possibly does not recognize any more. A machine
-// that rotated several times can still have the credential that the backup knows.
+// name reports the machines that the restored plane may no longer recognize. The list errs on the side of
+// caution: even after several rotations, a machine may still hold a credential that is in the backup.
 func (p *replay) name(ctx context.Context) error {
 	for _, id := range p.order {
 		f := p.machines[id]
@@ -194,7 +194,7 @@ func (p *replay) name(ctx context.Context) error {
 			return err
 		}
 		lost := Lost{Machine: id}
-		known := 1 // the machine can return by itself if it rotated at most this often since the backup
+		known := 1 // how many rotations since the backup still allow the machine to reconnect
 		if r != nil {
 			lost.Name = r.Name
 			if !r.Credential.Next.IsZero() {

@@ -2,28 +2,24 @@
 //
 // # What a backup does not contain
 //
-// A backup does not contain later changes. If it were used unchanged, every machine and token that
-// was deleted since, and every person that was locked since, would work again. So a restore applies
-// these changes again from a copy of the audit log, whose chain must continue the last entry of the
-// backup. Without such a copy, a person must accept that these changes are lost. Sessions,
-// invitations, enrollments and unfinished orders are always voided, because each was possibly used
-// or ended after the backup.
+// A backup does not contain later changes. If it were used unchanged, every machine and token that was deleted
+// since, and every person that was locked since, would work again. So a restore applies these changes again
+// from a copy of the audit log, which must continue the backup's hash chain. Without such a copy, a person must
+// accept that these changes are lost. Sessions, invitations, enrollments and unfinished orders are always
+// voided, because each may have been used or ended after the backup.
 //
-// Machines can have rotated their credentials since the backup. The disk of a machine keeps the
-// current and the previous credential. A machine that replaced its credential once since the backup
-// therefore still has one that the backup knows, and returns by itself. If the next generation was
-// already staged when the backup was made, this is also true for a machine that replaced its
-// credential twice. Machines that replaced it more often possibly do not return, and machines that
-// were admitted since never do. Install these machines again. The audit log shows which ones they
-// are.
+// Machines may have rotated their credentials since the backup. Each machine keeps its current and previous
+// credentials on disk, so it can still reconnect after one rotation. If the next generation was already staged
+// in the backup, the machine can reconnect after two. Machines that rotated more often may be unable to
+// reconnect, and machines admitted after the backup never can. Such machines must be installed again. The audit
+// log shows which ones they are.
 //
 // # Interruptions
 //
-// All changes are made to a copy next to the store. The last step renames the copy
-// to the store. If the restore is interrupted before that, the old store is still
-// in use. The previous store is kept as FormerFile.
+// All changes are made to a copy next to the store. The last step renames the copy over the store. If the
+// restore is interrupted before that, the old store is still in use. The previous store is kept as FormerFile.
 //
-// The package must not know command lines.
+// The package must not depend on the command line.
 package restore
 
 import (
@@ -50,7 +46,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// FormerFile is the name of the store that was replaced.
+// FormerFile is the file name under which the replaced store is kept.
 const FormerFile = "plane.db.before-restore"
 
 // SumSuffix is the suffix of checksum files. FILE.sha256 contains the SHA-256 of
@@ -78,7 +74,7 @@ type Report struct {
 
 // Replayed describes the changes that were applied from the copy of the audit log.
 type Replayed struct {
-	Until      wire.AuditHead `json:"until"` // end of the copy; later changes are lost
+	Until      wire.AuditHead `json:"until"` // last entry in the copy; later changes are lost
 	At         *wire.Time     `json:"at"`    // time of the last entry in the copy
 	Entries    int            `json:"entries"`
 	Deleted    []string       `json:"deleted"`     // IDs of machines
@@ -86,11 +82,11 @@ type Replayed struct {
 	Removed    []string       `json:"removed"`     // names of persons
 	Keys       []string       `json:"keys"`        // fingerprints of removed keys
 	Tokens     []string       `json:"tokens"`      // names of deleted tokens
-	Lost       []Lost         `json:"lost"`        // machines that possibly cannot return by themselves
+	Lost       []Lost         `json:"lost"`        // machines that may be unable to reconnect
 	NotApplied []NotApplied   `json:"not_applied"` // changes that could not be applied again; a person must check them
 }
 
-// Lost is a machine that the restored plane possibly does not recognize any more.
+// Lost is a machine that the restored plane may no longer recognize.
 type Lost struct {
 	Machine string `json:"machine"`
 	Name    string `json:"name"`
@@ -135,9 +131,8 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	return r, o.place(tmp, r)
 }
 
-// idle locks the store, so that no plane can use it until the returned function is
-// called. It also works if the store is missing or damaged, because a restore is
-// needed then.
+// idle locks the store, so that no plane can use it until the returned function is called. It also works if the
+// store is missing or damaged, since that is when a restore is needed.
 func idle(dir string) (func(), error) {
 	f, err := os.OpenFile(filepath.Join(dir, datadir.FileStore), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -226,8 +221,8 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 	return o.replay(ctx, st, r)
 }
 
-// replay applies the entries that follow the last one of the backup, while it reads them. If the log
-// turns out to be broken, only the temporary copy of the backup has changed.
+// replay reads the audit log and applies each entry that is newer than the backup. If the log turns out to be
+// broken halfway through, only the temporary copy of the backup has changed.
 func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	f, err := os.Open(o.Audit)
 	if err != nil {
@@ -259,7 +254,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	return cmp.Or(ctx.Err(), p.name(ctx))
 }
 
-// place renames the copy to the store. It keeps the previous store as FormerFile.
+// place moves the restored copy into place. It keeps the previous store as FormerFile.
 func (o Options) place(tmp string, r *Report) error {
 	f, err := os.OpenFile(tmp, os.O_RDWR, 0)
 	if err == nil {
@@ -275,7 +270,7 @@ func (o Options) place(tmp string, r *Report) error {
 	case err != nil:
 		return fmt.Errorf("cannot open the store: %w", err)
 	default:
-		// If an earlier restore was interrupted, it possibly created this link already.
+		// An interrupted restore may already have created this hard link.
 		if old, err := os.Lstat(former); err == nil && !os.SameFile(old, now) {
 			return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it to another place and try again; nothing was changed")
 		} else if err != nil {

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// unnamedHost is a name for which no configuration has a section.
+// unnamedHost is a host name that no real SSH configuration mentions.
 const unnamedHost = "0-no-such-host-0"
 
-// Names reports whether the configuration has settings for this host that it does not have for all hosts.
-// ssh cannot list its hosts, so Names compares the answer for the host with the answer for an unknown one.
+// Names reports whether the SSH configuration has settings specific to this host. ssh cannot list the
+// configured hosts, so Names compares this host's settings with those of a made-up host.
 func (r Resolver) Names(ctx context.Context, host string) (bool, error) {
 	own, err := r.resolve(ctx, host, Flags{}, false)
 	if err != nil {
@@ -18,9 +18,10 @@ func (r Resolver) Names(ctx context.Context, host string) (bool, error) {
 	}
 	other, err := r.resolve(ctx, unnamedHost, Flags{}, false)
 	if err != nil {
-		return true, ctx.Err() // ssh accepts this host but not every host, as with CanonicalizeFallbackLocal no
+		return true, ctx.Err() // ssh rejects only the made-up host, as with "CanonicalizeFallbackLocal no"
 	}
-	// ControlPath often has a hash of the host's name, and a cached answer has no LogLevel.
+	// Ignore two settings: ControlPath often contains a hash of the host name, and cached results lack
+	// LogLevel.
 	lines := func(c *Config) []Line { return c.dump.without("controlpath", "loglevel").lines }
 	return !slices.EqualFunc(lines(own), lines(other), func(a, b Line) bool {
 		return a.Keyword == b.Keyword && strings.EqualFold(a.Value, strings.ReplaceAll(b.Value, unnamedHost, host))
