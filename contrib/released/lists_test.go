@@ -28,7 +28,8 @@ func (w *workstation) admitMany(n int) {
 	for i := range n {
 		group.Go(func() error {
 			_, err := st.Admit(w.t.Context(), machine.Admission{By: machine.By{Actor: "person:dana", Person: []string{"dana", "mo"}[i%2]},
-				Name: fmt.Sprintf("web-%04d", i), Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
+				Name: fmt.Sprintf("web-%04d", i), Labels: map[string]string{"lot": fmt.Sprint(i / 300)},
+				Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
 			return err
 		})
 	}
@@ -79,7 +80,8 @@ func TestLongListsWorkAcrossVersions(t *testing.T) {
 		w.must(fleet, "rename", fmt.Sprint("web-100", round), fmt.Sprint("new-", round))
 		w.must(fleet, "label", fmt.Sprint("new-", round), "changed=yes")
 		want(2, "  deleted", fleet, fmt.Sprintf("delete web-20%d0 web-20%[1]d1", round))
-		machines -= 2
+		want(300, "  deleted", fleet, fmt.Sprint("delete --yes -l lot=", round))
+		machines -= 302
 		w.stop()
 	}
 	w.must(filepath.Join(now, "planed"), "check", "--data", w.data)

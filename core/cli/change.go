@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -16,6 +17,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+// deleteSingly is the highest number of machines for which fleet delete sends one request each.
+const deleteSingly = 100
+
 func deleteCommand() *command.Command {
 	spec := fanout.Spec{Does: "delete", Several: true, Destructive: true}
 	return &command.Command{Name: "delete", Group: groupMachine, Args: "MACHINE…|SELECTOR", Summary: "delete machines at the plane", Max: -1,
@@ -23,7 +27,8 @@ func deleteCommand() *command.Command {
 computer. With its next check, the agent learns that the machine is deleted, and stops
 checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
 
-MACHINE must be an exact ID or name. --all and selectors require --yes.`,
+MACHINE must be an exact ID or name. --all and selectors require --yes. fleet deletes more
+than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
 		Flags: append(command.JSONFlags(true), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
@@ -46,9 +51,16 @@ MACHINE must be an exact ID or name. --all and selectors require --yes.`,
 				return err
 			}
 			links, _ := linksByMachine(c) // without links, only the advice is less exact
+			remove := client.Delete
+			if len(machines) > deleteSingly && !c.Given("parallel") && c.Int("max-failed") == 0 {
+				remove = client.Deleter().Delete
+				if err := c.Set("parallel", strconv.Itoa(2*wire.MaxDeletions)); err != nil { // one group fills while another is sent
+					return err
+				}
+			}
 			var deleted sync.Map
 			err = sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-				if _, err := client.Delete(ctx, o.ID); err != nil {
+				if _, err := remove(ctx, o.ID); err != nil {
 					return fanout.Outcome{}, err
 				}
 				deleted.Store(o.ID, true)

@@ -1,8 +1,10 @@
 package planeclient
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
@@ -25,5 +27,37 @@ func TestResolveRefusesAnotherMachine(t *testing.T) {
 		if _, err := c.Resolve(t.Context(), []string{word}); (err == nil) != ok {
 			t.Errorf("%s: %v", word, err)
 		}
+	}
+}
+
+func TestDeleterReportsEachMachine(t *testing.T) {
+	d := client(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		var req wire.DeletionsRequest
+		if json.NewDecoder(r.Body).Decode(&req) != nil || len(req.Machines) > wire.MaxDeletions {
+			w.WriteHeader(http.StatusForbidden)
+			fmt.Fprint(w, `{"error":{"code":"forbidden"}}`)
+			return
+		}
+		var doc wire.Deletions
+		for _, id := range req.Machines {
+			if id != otherID {
+				doc.Deleted = append(doc.Deleted, wire.DeleteAnswer{Machine: id})
+			}
+		}
+		json.NewEncoder(w).Encode(doc)
+	}).Deleter()
+	var group sync.WaitGroup
+	defer group.Wait()
+	for range 3 * wire.MaxDeletions {
+		group.Go(func() {
+			id := wire.NewMachineID()
+			if a, err := d.Delete(t.Context(), id); err != nil || a.Machine != id {
+				t.Error(a, err)
+			}
+		})
+	}
+	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).Exit != fault.Refused {
+		t.Error(err)
 	}
 }

@@ -205,6 +205,22 @@ type DeleteAnswer struct {
 	At      Time   `json:"at"`
 }
 
+// PathDeletions deletes up to MaxDeletions machines (POST). An older plane answers with CodeNotFound.
+const (
+	PathDeletions = "/v1/deletions"
+	MaxDeletions  = 256
+)
+
+// DeletionsRequest is the body of POST /v1/deletions.
+type DeletionsRequest struct {
+	Machines []string `json:"machines"` // IDs
+}
+
+// Deletions answers a DeletionsRequest. For a missing machine, DELETE /v1/machines/{id} gives the reason.
+type Deletions struct {
+	Deleted []DeleteAnswer `json:"deleted"`
+}
+
 // Deleted describes a machine that was deleted.
 type Deleted struct {
 	Machine       string `json:"machine"`

@@ -160,6 +160,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/machines/{id}/transfer":              {"owner"},
 		"POST /v1/machines/{id}/requests":              {"owner", "token:rotate", "token:all"}, // the body asks to rotate
 		"GET /v1/machines/{id}/log":                    {"owner", "token:logs", "token:all"},
+		"POST /v1/deletions":                           persons,
 		"GET /v1/names":                                read,
 		"GET /v1/labels":                               read,
 		"POST /v1/resolve":                             read,

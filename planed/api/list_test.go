@@ -126,3 +126,25 @@ func FuzzListQuery(f *testing.F) {
 		}
 	})
 }
+
+func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
+	w := listWorld(t, 0, nil)
+	remove := func(ids ...string) (int, string) {
+		rec := w.do("POST", wire.PathDeletions, w.creds["member"], `{"machines":["`+strings.Join(ids, `","`)+`"]}`)
+		return rec.Code, rec.Body.String()
+	}
+	for _, ids := range [][]string{{w.mine, "web"}, slices.Repeat([]string{w.mine}, wire.MaxDeletions+1)} {
+		if code, body := remove(ids...); code != http.StatusBadRequest {
+			t.Error(code, body)
+		}
+	}
+	if code, body := remove(w.id, w.mine, w.mine, wire.NewMachineID()); strings.Count(body, `"m_`) != 1 || !strings.Contains(body, w.mine) || w.store.CountMachines() != 1 {
+		t.Error(code, body)
+	}
+	for range quotaLeast/wire.MaxDeletions + 1 {
+		if code, _ := remove(slices.Repeat([]string{w.id}, wire.MaxDeletions)...); code == http.StatusTooManyRequests {
+			return
+		}
+	}
+	t.Error("the quota does not count each machine")
+}

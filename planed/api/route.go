@@ -80,6 +80,7 @@ var Routes = []Route{
 	{"POST", wire.PathMachines, Person, nil, adminBody, body((*API).admit)},
 	{"GET", wire.PathMachines + "/{id}", Scoped, readScope, 0, (*API).machine},
 	{"DELETE", wire.PathMachines + "/{id}", Person, nil, smallBody, (*API).remove},
+	{"POST", wire.PathDeletions, Person, nil, adminBody, body((*API).removeMany)},
 	{"POST", wire.PathMachines + "/{id}/rename", Person, nil, adminBody, body((*API).rename)},
 	{"POST", wire.PathMachines + "/{id}/transfer", Person, nil, smallBody, body((*API).transfer)},
 	{"POST", wire.PathMachines + "/{id}/labels", Person, nil, adminBody, body((*API).label)},

@@ -83,6 +83,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"POST /v1/machines":                     "it gives access to no existing machine; see --require-touch",
 		"POST /v1/web/links":                    "the browser session ends with the login session",
 		"POST /v1/logout":                       "it ends a right",
+		"POST /v1/deletions":                    "it gives no right",
 		"POST /v1/resolve":                      "it only reads",
 		"DELETE /v1/machines/{id}":              "it gives no right",
 		"POST /v1/machines/{id}/rename":         "it gives no right",

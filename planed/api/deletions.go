@@ -1,0 +1,38 @@
+package api
+
+import (
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+// removeMany is POST /v1/deletions. Each deletion is a change of its own, with its own check of the
+// owner, audit entry and price. They run at the same time, so that the store commits them together.
+func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
+	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {
+		return bad("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
+	}
+	unpaid := max(0, len(req.Machines)-price(c.body))
+	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
+		return &limitedError{wait, "too many changes in this login session, with this key, or by this person"}
+	}
+	// Only one such request runs at a time, so that the queue of the store keeps room for checks.
+	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})
+	if err != nil {
+		return err
+	}
+	deleted := make([]wire.DeleteAnswer, len(req.Machines))
+	var group sync.WaitGroup
+	for i, id := range req.Machines {
+		group.Go(func() {
+			if r, err := a.Store.Edit(c.ctx(), id, store.Change{By: c.by(), At: a.Now(), Delete: true}); err == nil {
+				deleted[i] = wire.DeleteAnswer{Machine: r.ID, Name: r.Name, At: wire.Time{Time: r.Deleted.At}}
+			}
+		})
+	}
+	group.Wait()
+	leave() // before the answer, which the caller can read slowly
+	return c.answer(wire.Deletions{Deleted: slices.DeleteFunc(deleted, func(d wire.DeleteAnswer) bool { return d.Machine == "" })})
+}
