@@ -64,6 +64,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box", "--label", "env=prod")
 	w.must("fleet", "workspace", "create", "box", "website")
+	w.must("fleet", "file", "write", "-w", "website", "box:index.html")
 	session := w.detach("box", "true")
 	odd := []string{`a b'c"d`, "b$(touch ran)", "c;touch ran", "d(touch ran)", "e*?[x]{1,2}!!~#&|<>", "f:ü=@", "g';touch ran;'"}
 	script := "mkdir odd && ln -s odd link && cd odd && touch"
@@ -81,6 +82,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	lines := map[string]string{
 		"unins\t": "uninstall", "person k\ta\t": "add", "ls --pres\tab\t": "absent", "ls --presence=ab\t": "--presence=absent",
 		"show b\t": "box", "ls -l e\t\t": "env=prod", "attach box \t": session.ID, "exec box -w \t": "website",
+		"file cat -w website box:i\t": "box:index.html", "exec box --dir o\tx": "odd/x",
 		"install --hosts la\t": "last.sh", "install --hosts=la\t": "--hosts=last.sh", "cp ./la\t": "./last.sh",
 		"cp b\tli\tx\t": "box:link/xz", "file cat box:odd/a\\ \t": "box:odd/" + odd[0], "file cat 'box:odd/y\t": "box:odd/y z",
 	}
