@@ -41,7 +41,7 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	if s.awaitsGroups(r, req.Login != nil) {
-		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent restarts, because the account's groups have changed")
+		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), token.Grant{Scope: req.Workspace, Login: req.Login})
 	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})

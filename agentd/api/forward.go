@@ -52,7 +52,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func(), _ error) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeForward) {
 		w.Header().Set("Upgrade", wire.UpgradeForward)
-		return nil, refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a request for a forward needs the header Upgrade: "+wire.UpgradeForward)
+		return nil, refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a forwarding request needs the header Upgrade: "+wire.UpgradeForward)
 	}
 	select {
 	case s.forwards <- struct{}{}:

@@ -182,7 +182,7 @@ func wantsStream(r *http.Request) bool {
 func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	if !wantsStream(r) {
 		w.Header().Set("Upgrade", wire.UpgradeSession)
-		return refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a request for a stream needs the header Upgrade: "+wire.UpgradeSession)
+		return refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a stream request needs the header Upgrade: "+wire.UpgradeSession)
 	}
 	if err := s.mayReach(r); err != nil {
 		return err

@@ -85,7 +85,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:
-			return wire.EnrollPollAnswer{}, errOver.WithHint("a response of the plane was lost on the way; if a person approved the machine, run this command again and approve the machine again")
+			return wire.EnrollPollAnswer{}, errOver.WithHint("a response from the plane was lost on the way; even if the machine was already approved, run this command again and approve the new code")
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized:
 			return wire.EnrollPollAnswer{}, errOver
 		default:

@@ -110,7 +110,7 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 		}
 		next, ok := wire.ParseMachinePlace(current.Next)
 		if !ok || next.Compare(after) <= 0 {
-			return fault.New(fault.Unreachable, "not_a_plane", "the pages of the list of the plane %s are not in ascending order", c.url)
+			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
 		}
 		after, left = next, left-current.took
 		full.Set("after", current.Next)

@@ -30,7 +30,7 @@ func (c *Client) checkMachine(asked, got string, err error) error {
 		got = gone.Deleted.Machine
 	}
 	if (err == nil || gone != nil) && got != asked {
-		err = fault.New(fault.Unreachable, "not_a_plane", "the response of the plane %s is about machine %s, not %s", c.url, got, asked)
+		err = fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about machine %s, not %s", c.url, got, asked)
 	}
 	return err
 }

@@ -38,7 +38,7 @@ func (c *Client) CancelOrder(ctx context.Context, machine, id string) (wire.Orde
 func (c *Client) askOrder(ctx context.Context, method, path string, in any, machine, id string) (wire.OrderRecord, error) {
 	o, err := ask[wire.OrderRecord](ctx, c, method, path, in)
 	if err == nil && (o.Machine != machine || o.ID != id) {
-		return o, fault.New(fault.Unreachable, "not_a_plane", "the response of the plane %s is about order %s of machine %s, not about order %s of machine %s",
+		return o, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	return o, c.withoutOrders(ctx, err)

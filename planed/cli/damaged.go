@@ -37,7 +37,7 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 func remainsWords(r store.Remains) string {
 	words := fmt.Sprintf("the audit entries %d to %d can be saved", r.FirstEntry, r.LastEntry)
 	if r.LostEnd {
-		return words + ", but later ones are possibly lost, with their deletions and locks"
+		return words + ", but later ones may be lost, including any deletions and locks that they recorded"
 	}
 	return words + ", up to the end of the log"
 }

@@ -242,7 +242,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.`
 			o := restore.Options{Dir: dir, Backup: c.Arg(0), Audit: c.String("replay-audit"), Accept: c.Bool("accept-lost-deletions"), Now: time.Now}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions, not both").
-					WithHint("the backup does not contain what was deleted or locked after it; see planed help restore")
+					WithHint("the backup does not record later deletions and locks; see planed help restore")
 			}
 			if _, err := datadir.Open(dir); err != nil {
 				return err
@@ -267,7 +267,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
 	if r.Orders > 0 {
-		line("cancelled", "%d orders, which possibly ran after the backup", r.Orders)
+		line("cancelled", "%d orders, which may have run after the backup", r.Orders)
 	}
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing: machines and tokens deleted since the backup work again, and people locked since are unlocked")
@@ -334,7 +334,7 @@ func recoverCommand() *command.Command {
 						c.Notef("Other owners: %s", strings.Join(r.Others, ", "))
 					}
 					if len(r.Keys)+len(r.Others) > 0 {
-						c.Notef("If a thief may use one of them, run this command again with --lock-others.")
+						c.Notef("If any of these keys or owners may be compromised, run this command again with --lock-others.")
 					}
 					return nil
 				})

@@ -49,7 +49,7 @@ func newRootCommand() *command.Command {
 				return c.Print(newRootDoc{schemaNewRoot, certificateOf(root, rootAhead), file})
 			}
 			c.Stdout.Printf("%s\n", ca.Pin(root))
-			c.Notef("Move the key of the root off this host: %s", file)
+			c.Notef("Move the root key off this host: %s", file)
 			c.Notef("Send SIGHUP to the running plane, then run: fleet rotate ca --to %s", ca.Pin(root))
 			return nil
 		},

@@ -36,7 +36,7 @@ func unitHint(err error) string {
 	case below("/var/log") && missing:
 		return add + "LogsDirectory=" + strconv.Quote(strings.TrimPrefix(dir, "/var/log/"))
 	case readOnly:
-		return "the directory must belong to the account of the service; then " + add + "ReadWritePaths=" + strconv.Quote(dir)
+		return "make the service account the owner of the directory; then " + add + "ReadWritePaths=" + strconv.Quote(dir)
 	case below("/home", "/root", "/run/user") && (denied || missing):
 		return "move the file to the data directory, or " + add + "ProtectHome=read-only"
 	case below("/tmp", "/var/tmp") && missing:

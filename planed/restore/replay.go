@@ -160,7 +160,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	case errors.Is(err, store.ErrLastOwner):
 		// Without this person or key, no owner could log in. Skip the change, even if its purpose was to remove
 		// a stolen key.
-		p.not(e, "the backup has no other owner who can log in; if a thief possibly has this owner's key, run planed recover-owner --lock-others before you start the plane")
+		p.not(e, "the backup has no other owner who can log in; if this owner's key may have been stolen, run planed recover-owner --lock-others before you start the plane")
 		return nil
 	case err == nil && list != nil:
 		*list = append(*list, word)

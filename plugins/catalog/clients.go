@@ -15,8 +15,8 @@ type Service struct {
 	sdk.ServiceManager
 }
 
-// ServiceManagers returns the names of the service manager plugins that support the platform,
-// without those that fleet refuses to run.
+// ServiceManagers returns the names of the service manager plugins that support the platform. It omits plugins
+// that fleet refuses to run.
 func ServiceManagers(found []Found, goos, goarch string) (names []string) {
 	for _, f := range found {
 		if f.Kind == sdk.KindService && f.State == StateTaken && f.Entry.Description.ActsOn(goos, goarch) {

@@ -20,7 +20,7 @@ const SchemaPluginTest = "fleet.plugin-test/v1"
 type TestDoc struct {
 	Schema string         `json:"schema"`
 	File   string         `json:"file"`
-	Host   string         `json:"host"`   // empty means this machine
+	Host   string         `json:"host"`   // the host that the test ran on; empty for this machine
 	Plugin *PluginDoc     `json:"plugin"` // null if the plugin has no valid description
 	OK     bool           `json:"ok"`
 	Checks []TestCheckDoc `json:"checks"`
@@ -35,7 +35,7 @@ type TestCheckDoc struct {
 
 // Ground is the machine on which a plugin is tested.
 type Ground struct {
-	Name string // the name that the person uses; empty for this machine
+	Name string // the host name as the person typed it; empty for this machine
 	Host sdk.Host
 	// Service prepares the machine for a test service, and Clean removes everything that the
 	// test left. If both are nil, the test changes nothing on the machine.
@@ -99,8 +99,7 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 	return doc, ctx.Err()
 }
 
-// tryOut starts the plugin and runs the tests of its kind. The returned function
-// stops the plugin.
+// tryOut starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
 func (c *Catalog) tryOut(ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool) (end func() error, err error) {
 	d := f.Entry.Description
 	switch f.Kind {
@@ -142,7 +141,7 @@ type Hops interface {
 	Close() error
 }
 
-// tryTransport tests every way to connect that the description of a transport lists.
+// tryTransport tests each connection method in the transport's Description.Ways.
 func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool) (end func() error, err error) {
 	var hops Hops
 	if g.Hops != nil {
@@ -239,8 +238,8 @@ func (d dialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
 	return conn, err
 }
 
-// exampleSpec describes a service that is never started. It has user scope, or system scope
-// if the service manager supports only that.
+// exampleSpec describes a service that is never started. It uses user scope unless the service manager supports
+// only system scope.
 func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spec {
 	spec := sdk.Spec{
 		Name: "fleet-conformance", Scope: sdk.ScopeUser, User: f.User,

@@ -14,10 +14,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Dial connects to the target's SSH server and returns the connection. Nothing has been read
-// from the connection. If detached is true, the connection does not need the plugin anymore,
-// as with every direct TCP connection. Otherwise the plugin must run until the connection is
-// closed.
+// Dial connects to the target's SSH server and returns the connection. Nothing has been read from the
+// connection. If `detached` is true, the connection works without the plugin, as direct TCP connections do.
+// Otherwise the plugin must run until the connection is closed.
 func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn, detached bool, err error) {
 	socket := filepath.Join(t.dir.path, "h"+rand.Text()[:8])
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})
@@ -61,8 +60,8 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 // stops.
 func (t *Transport) Dir() string { return t.dir.path }
 
-// takeOver waits until the plugin connects to l, and returns the connection to the target.
-// The plugin either passes that connection as a file descriptor or copies its data.
+// takeOver waits until the plugin connects to l, and returns the connection to the target. The plugin either
+// passes that connection as a file descriptor or relays its data.
 func takeOver(l *net.UnixListener) (net.Conn, error) {
 	u, err := l.AcceptUnix()
 	if err != nil {

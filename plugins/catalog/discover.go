@@ -19,7 +19,7 @@ import (
 // Dir is a directory in which fleet looks for plugins.
 type Dir struct {
 	Path   string
-	Source string // what determined the path, such as an environment variable; shown to people
+	Source string // where the path came from, such as an environment variable; for display
 	// Own means that the directory belongs to fleet's installation. It contains a
 	// plugins.lock from the build, which lists fleet's own plugins.
 	Own bool
@@ -30,12 +30,12 @@ type Catalog struct {
 	Dirs       []Dir  // the first one has the highest precedence
 	PersonLock string // the person's lock file; empty means none
 	InstallDir string // Install copies plugins to this directory
-	RunBase    string // a private directory with a short path, for the sockets of running plugins; empty means one in /tmp
+	RunBase    string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
 	Version    string // version of the program that hosts the plugins
 	Log        hclog.Logger
 	Limits     Limits
 
-	public bool // InstallDir and PersonLock are for all users
+	public bool // true if InstallDir and PersonLock are shared by all users
 }
 
 func (c *Catalog) log() hclog.Logger {
@@ -92,8 +92,8 @@ func besideExecutable(executable string) Dir {
 const (
 	StateTaken    = "taken"    // fleet runs this plugin when it needs one with this name
 	StateShadowed = "shadowed" // another plugin with the same name has precedence
-	StateRefused  = "refused"  // fleet never runs this plugin; Why gives the reason
-	StateIgnored  = "ignored"  // the file does not have the name of a plugin
+	StateRefused  = "refused"  // fleet never runs this plugin; the field Why gives the reason
+	StateIgnored  = "ignored"  // the file is not named fleet-KIND-NAME
 	StateAbsent   = "absent"   // the directory does not exist
 	StateSearched = "searched" // the directory was searched
 )
@@ -112,7 +112,7 @@ type Found struct {
 	hint string
 }
 
-// Tried is a directory that Discover searched, or a file that it checked, with the result.
+// Tried records the outcome for one directory or file that Discover looked at.
 type Tried struct {
 	Path   string
 	Source string
@@ -203,8 +203,7 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	return f
 }
 
-// speaks returns an error code if the plugin supports none of the protocols of this
-// version of fleet.
+// speaks returns an error code if the plugin and this version of fleet have no protocol in common.
 func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 	ours := d.Kind.Protocol()
 	newest := 0
@@ -225,12 +224,12 @@ func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 }
 
 // hintOurs explains which files fleet accepts as plugins.
-const hintOurs = "the plugin and every directory above it must belong to you or root, and nobody else may be able to write to them"
+const hintOurs = "the plugin and every directory above it must belong to you or root, and must not be writable by anybody else"
 
 // runnable returns an error if fleet must not run the file because of its type, mode or
 // owner.
 func runnable(path string) error {
-	st, err := os.Stat(path) // follow a link, because its target would run
+	st, err := os.Stat(path) // follow symbolic links, because the target is what would run
 	if err != nil {
 		return errors.New(words(err))
 	}
@@ -243,9 +242,8 @@ func runnable(path string) error {
 	return onlyOurs(path)
 }
 
-// onlyOurs returns an error if another account, except root, could change or
-// replace the file. It checks the file and every directory above it, both at the
-// given path and at the target of symbolic links.
+// onlyOurs returns an error if anyone other than this account or root could change or replace the file. It
+// checks the file and every directory above it, both before and after resolving symbolic links.
 func onlyOurs(path string) error {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -274,9 +272,9 @@ func onlyOurs(path string) error {
 	return nil
 }
 
-// notOthers returns an error if another account, except root, can change the file or
-// directory p. It accepts a writable directory with the sticky bit, such as /tmp, because
-// other accounts can add files there but cannot replace ours.
+// notOthers returns an error if anyone other than this account or root can change the file or directory p. It
+// accepts a writable directory with the sticky bit, such as /tmp, because other accounts can add files there
+// but cannot replace ours.
 func notOthers(p string) error {
 	st, err := os.Lstat(p)
 	if err != nil {
@@ -307,7 +305,7 @@ func ownedByUs(p string, st fs.FileInfo) error {
 	return nil
 }
 
-// words returns the text of an error without the path, which is shown next to it.
+// words returns an error's text without the path, because callers print the path separately.
 func words(err error) string {
 	var pe *fs.PathError
 	if errors.As(err, &pe) {
@@ -350,7 +348,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		WithHint("fleet plugin ls shows every searched path")
 }
 
-// Named returns the names of the plugins of one kind, without those that fleet refuses to run.
+// Named returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.
 func (c *Catalog) Named(kind sdk.Kind) ([]string, error) {
 	found, _, err := c.Discover()
 	var names []string

@@ -4,14 +4,13 @@
 //
 // The package guarantees the following:
 //
-//   - Only locked plugins run. A plugin is a file named fleet-KIND-NAME in one of fleet's
-//     plugin directories, never in PATH. The package refuses the file if another account,
-//     except root, can write to the file or to a directory above it. It opens the file once,
-//     and computes the hash while it makes a private copy. The hash must match the lock, and
-//     only the copy is executed (R40).
-//   - Nothing hangs. The start of a plugin, every call to it and its stop have deadlines. The
-//     stop kills the plugin's process group. A child process that left the group can keep the
-//     plugin's pipes open, but the package does not wait for their end (R41).
+//   - A plugin runs only if a lock file lists it. A plugin is a file named fleet-KIND-NAME in one of fleet's
+//     plugin directories, never in PATH. The package refuses the file if anyone other than this account or root
+//     can write to the file or to a directory above it. It opens the file once, and computes the hash while it
+//     makes a private copy. The hash must match the lock, and only the copy is executed (R40).
+//   - Nothing hangs. Starting, calling and stopping a plugin all have deadlines. Stopping a plugin kills its
+//     process group. A child process that left the group can keep the plugin's pipes open, but the package does
+//     not wait for them to close (R41).
 //   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A
 //     plugin that uses the SDK then removes the directory of its sockets and kills its
 //     process group. On Linux, the kernel also sends SIGTERM to the plugin when the

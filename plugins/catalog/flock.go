@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// flock locks a file or directory, and creates a missing file. If another process holds the lock,
-// flock waits, but not longer than the given time. The kernel releases the lock if the process
-// dies.
+// flock locks a file or directory. If the path does not exist, flock creates a file. If another process holds
+// the lock, flock waits for up to `patience`. The kernel releases the lock if the process dies.
 func flock(path string, patience time.Duration) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if errors.Is(err, syscall.EISDIR) {

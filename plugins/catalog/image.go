@@ -10,10 +10,10 @@ import (
 	"syscall"
 )
 
-// maxPlugin is the largest plugin file in bytes.
+// maxPlugin is the size limit for a plugin file, in bytes.
 const maxPlugin = 512 << 20
 
-// image is a private copy of a plugin that can be executed.
+// image is a private, executable copy of a plugin.
 type image struct {
 	path   string // the path to execute
 	sha256 string

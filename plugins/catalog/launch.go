@@ -24,10 +24,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Limits are the deadlines for everything that waits for a plugin. A zero field
-// means the default.
+// Limits are the timeouts for plugin operations. A zero field selects the default.
 type Limits struct {
-	Start    time.Duration // time limit from the plugin's start until it has answered the first call; default 10 s
+	Start    time.Duration // time limit for starting the plugin and completing the first call; default 10 s
 	Describe time.Duration // time limit for `NAME describe`; default 10 s
 	Call     time.Duration // time limit for a call whose context has no deadline; default 2 min
 	Stop     time.Duration // how long fleet waits for a plugin to exit before it kills the plugin; default 2 s
@@ -169,7 +168,7 @@ func (p *Process) connect(ctx context.Context, deadline time.Time, allowed time.
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { // this goroutine ends at the latest when the plugin exits; kill ends the plugin
+	go func() { // this goroutine ends at the latest when the plugin exits or is killed
 		done <- func() error {
 			if _, err := p.client.Start(); err != nil {
 				return err
@@ -226,8 +225,8 @@ func (p *Process) startProblem(ctx context.Context, err error, allowed time.Dura
 	return problem(CodeGarbled, "does not answer with fleet's plugin protocol: %s", firstLine(text)).WithHint("%s", upgrade)
 }
 
-// awaitEnd waits until the process has exited and its standard error has been read, but at
-// most endTime. An error can then contain the exit code and the last output.
+// awaitEnd waits up to endTime for the process to exit and for its standard error to be drained, so that an
+// error message can include the exit code and the last output.
 func (p *Process) awaitEnd() {
 	t := time.NewTimer(endTime)
 	defer t.Stop()
@@ -282,9 +281,8 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	return nil, sdk.Attach(ctx, cc, id)
 }
 
-// deadlineSlack is a tolerance for timeouts. If a plugin returns an error less than this time
-// before the deadline of a call, the error counts as a timeout. The plugin can notice the
-// deadline slightly earlier than this process.
+// deadlineSlack allows for a plugin noticing a deadline slightly before this process does. A call that is
+// cancelled this close to its deadline is reported as a timeout.
 const deadlineSlack = 250 * time.Millisecond
 
 // NewStream returns an error, because the plugin protocols contain no streaming calls.
@@ -315,7 +313,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 		return p.c.problem(CodeCrashed, p.found.Path, version, "exited during the call %s (%s); %s", what, how, lastWords(p.tail.String())).
 			WithHint("run the command again; if the error repeats, upgrade the plugin or report the problem to its vendor")
 	}
-	// An error that the plugin returns just before the deadline counts as a timeout too.
+	// Also report a timeout if the plugin gave up just before the deadline.
 	end, _ := ctx.Deadline()
 	cut := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 	if ctx.Err() != nil || cut && time.Until(end) < deadlineSlack {
@@ -368,7 +366,7 @@ func (p *Process) Close() error {
 	return p.closeErr
 }
 
-// tail is a writer that stores only the end of the data, at most max bytes.
+// tail is a writer that keeps only the last `max` bytes.
 type tail struct {
 	mu  sync.Mutex
 	max int

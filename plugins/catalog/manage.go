@@ -102,7 +102,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	return Found{}, ambiguous(what, len(hits), filepath.Base(hits[0].Path))
 }
 
-// isCalled reports whether a person can use a word for the plugin with this file name.
+// isCalled reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
 func isCalled(file, word string) bool {
 	_, name, ok := sdk.ParseFileName(file)
 	return ok && (word == file || "fleet-"+word == file || word == name)
@@ -112,8 +112,8 @@ func ambiguous(word string, plugins int, example string) error {
 	return fault.Usagef("%q is the name of %d plugins; use the file name, such as %s", word, plugins, example)
 }
 
-// Describe runs `NAME describe` from a private copy of a plugin, and nothing else.
-// It also returns the SHA-256 hash of the copy.
+// Describe runs `NAME describe` on a private copy of the plugin, and returns the description and the copy's
+// SHA-256 hash.
 func (c *Catalog) Describe(ctx context.Context, path string) (sdk.Description, string, error) {
 	return c.describe(ctx, path, path)
 }
@@ -211,8 +211,8 @@ func (p *process) await(ctx context.Context) {
 	}
 }
 
-// Install copies a vendor's plugin to the person's plugin directory and locks the
-// copy. It refuses the names of fleet's own plugins.
+// Install copies a vendor's plugin to the person's plugin directory and adds the copy to the lock file. It
+// refuses a plugin that has the same name as one of fleet's own.
 func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 	if c.InstallDir == "" || c.PersonLock == "" {
 		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
@@ -295,7 +295,7 @@ func (c *Catalog) Remove(what string) error {
 	for _, e := range l.Plugins {
 		files = append(files, e.File)
 	}
-	entries, _ := os.ReadDir(c.InstallDir) // without the directory, the lock can still have an entry
+	entries, _ := os.ReadDir(c.InstallDir) // ignore errors: the lock may list the plugin even if the directory is gone
 	own, _ := lock.Read(filepath.Join(c.InstallDir, lock.FileName))
 	for _, e := range entries {
 		if _, firstParty := own.Get(e.Name()); !firstParty && !slices.Contains(files, e.Name()) {
@@ -336,8 +336,8 @@ func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
 	if err != nil {
 		return err
 	}
-	if l = change(l); c.public && len(l.Plugins) == 0 { // the removal of a vendor's package must leave nothing
-		defer os.Remove(c.InstallDir) // this fails if the directory has other files, such as those of a running Install
+	if l = change(l); c.public && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
+		defer os.Remove(c.InstallDir) // fails harmlessly if the directory is not empty, as during a concurrent Install
 		return durable.Remove(c.PersonLock)
 	}
 	if err := lock.Write(c.PersonLock, l); err != nil {

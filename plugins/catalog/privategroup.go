@@ -6,10 +6,9 @@ import (
 	"strings"
 )
 
-// privateGroup reports whether the account is the only member of a group. Many
-// systems give each account its own group and the umask 002, so that this group can
-// write to everything in the home directory. A group that is not in /etc/group, for
-// example because it is in a directory service, does not count as private.
+// privateGroup reports whether the account is the only member of a group. Many systems give each account its
+// own group and the umask 002, so that this group can write to everything in the home directory. Groups that
+// are missing from /etc/group, such as LDAP groups, are never considered private.
 func privateGroup(gid uint32) bool {
 	passwd, err := os.ReadFile("/etc/passwd")
 	if err != nil {
@@ -22,8 +21,8 @@ func privateGroup(gid uint32) bool {
 	return onlyMember(string(passwd), string(group), uint32(os.Geteuid()), gid)
 }
 
-// onlyMember reports whether the account uid is the only member of the group gid. passwd and
-// group are the content of /etc/passwd and /etc/group.
+// onlyMember reports whether the account uid is the only member of the group gid. `passwd` and `group` are the
+// contents of /etc/passwd and /etc/group.
 func onlyMember(passwd, group string, uid, gid uint32) bool {
 	want := strconv.FormatUint(uint64(gid), 10)
 	me := ""

@@ -11,7 +11,7 @@ import (
 const (
 	CodeMissing    = "plugin_missing"
 	CodeNotTaken   = "plugin_not_taken" // the file exists, but fleet refuses to run it, for example because other accounts can write to it
-	CodeAltered    = "plugin_altered"   // changed since it was locked
+	CodeAltered    = "plugin_altered"   // the file's hash does not match the lock file
 	CodeTooOld     = "plugin_too_old"
 	CodeTooNew     = "plugin_too_new"
 	CodeSlow       = "plugin_slow"

@@ -29,7 +29,7 @@ type process struct {
 	theirs         []*os.File // the plugin's ends of the three pipes
 
 	exited chan struct{} // closed after the process has exited and its group was killed
-	state  error         // exit state; valid after the channel exited is closed
+	state  error         // the result of cmd.Wait; valid once `exited` is closed
 
 	mu     sync.Mutex
 	pid    int  // 0 before the start
@@ -45,8 +45,7 @@ type process struct {
 // process has ended.
 const drainTime = 250 * time.Millisecond
 
-// endTime is how long the package waits, after a lost connection, for the plugin to
-// exit and for its last output.
+// endTime is how long to wait for a plugin's exit status and last output after its connection is lost.
 const endTime = 2 * time.Second
 
 func newProcess(name string, cmd *exec.Cmd) (*process, error) {
@@ -67,8 +66,8 @@ func newProcess(name string, cmd *exec.Cmd) (*process, error) {
 		return nil, err
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = inR, outW, errW
-	// A new session is also a new process group and has no terminal. A program that
-	// the plugin starts therefore cannot ask a person for input.
+	// Setsid gives the plugin its own process group and no terminal, so programs that the plugin starts cannot
+	// prompt for input.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	dieWithParent(cmd.SysProcAttr)
 	return p, nil
@@ -82,11 +81,11 @@ func (p *process) closeAll() {
 	}
 }
 
-// Start starts the process from an OS thread that exists as long as the process,
-// because the kernel sends the parent death signal when this thread ends.
+// Start starts the process. It keeps the starting OS thread alive until the process exits, because the kernel
+// sends the parent-death signal as soon as that thread ends.
 func (p *process) Start(context.Context) error {
 	started := make(chan error, 1)
-	go func() { // this goroutine ends when the process has exited; Kill ends the process
+	go func() { // this goroutine ends when the process exits or is killed
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := p.cmd.Start()
@@ -202,7 +201,7 @@ func (p *process) HostToPlugin(network, addr string) (string, string, error) {
 
 var _ runner.Runner = (*process)(nil)
 
-// p.ended returns a description of how the process exited, or "" if it is still running.
+// ended describes how the process exited. It returns "" if it is still running.
 func (p *process) ended() string {
 	select {
 	case <-p.exited:
@@ -219,7 +218,7 @@ func (p *process) ended() string {
 	return fmt.Sprint(p.state)
 }
 
-// quiet is a pipe that reports end of file instead of an error after it was closed.
+// quiet wraps a pipe so that reading after Close returns io.EOF instead of os.ErrClosed.
 type quiet struct {
 	f    *os.File
 	read func(n int, err error) // called after every Read

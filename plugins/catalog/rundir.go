@@ -59,8 +59,8 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 func (c *Catalog) makeRunDir() (string, error) {
 	base, err := c.runBase()
 	if errors.Is(err, errTaken) {
-		// Another account can create the base directory in /tmp before this account does. In that
-		// case, create the run directory directly in /tmp. remove() removes it there too.
+		// Another account created the base directory first. Fall back to a run directory directly in /tmp,
+		// which remove() cleans up as usual.
 		return os.MkdirTemp("/tmp", sdk.RunDirPrefix)
 	}
 	if err != nil {

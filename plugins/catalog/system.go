@@ -9,21 +9,21 @@ import (
 	"fleet.example/fleet/plugins/catalog/lock"
 )
 
-// SystemDir has the vendors' plugins that root has installed for all users of this computer.
+// SystemDir holds the vendor plugins that root has installed for all users.
 const SystemDir = "/usr/lib/fleet/plugins"
 
-// vendorsLock is the name of the lock file for these plugins. It is in their directory and applies only
-// there. It is separate from plugins.lock, which an upgrade of fleet replaces.
+// vendorsLock is the lock file for system-wide vendor plugins. It applies only to the directory that contains
+// it. It is separate from plugins.lock, because upgrading fleet replaces that file.
 const vendorsLock = "vendors.lock"
 
-// ForSystem returns the catalog whose Install and Remove work for all users. dir is usually SystemDir.
-// The catalog needs no home directory, because the scripts of a package can run without one.
+// ForSystem returns a catalog that installs and removes plugins for all users. dir is usually SystemDir. The
+// catalog needs no home directory, because package manager scripts may run without one.
 func ForSystem(executable, dir string) *Catalog {
 	return &Catalog{Dirs: []Dir{besideExecutable(executable), {Path: dir, Source: "system", Own: true}},
 		InstallDir: dir, PersonLock: filepath.Join(dir, vendorsLock), public: true}
 }
 
-// withSystem adds the plugins that root has locked in a directory to the person's lock.
+// withSystem returns the person's lock plus the entries of the vendors.lock file in dir.
 func withSystem(person lock.Lock, dir string) (lock.Lock, error) {
 	system, err := readOurLock(filepath.Join(dir, vendorsLock))
 	for _, e := range system.Plugins {
@@ -32,7 +32,7 @@ func withSystem(person lock.Lock, dir string) (lock.Lock, error) {
 	return person, err
 }
 
-// readOurLock reads a lock file that only this account and root can change.
+// readOurLock reads a lock file. It fails if anyone other than this account or root can change the file.
 func readOurLock(path string) (lock.Lock, error) {
 	if err := onlyOurs(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return lock.Lock{}, err

@@ -1,8 +1,8 @@
-// Package maintain updates and removes the agent on the machine on which the program runs.
+// Package maintain updates and removes the agent on the local machine.
 //
-// The steps are in core/install, and need the service manager plugins. agentd must stay small, so
-// `agentd update`, `agentd uninstall` and `agentd enroll` run fleet-plugins for them. agentd runs
-// only the fleet-plugins of its own version, so the arguments and the output can change.
+// The steps are in core/install, and need the service manager plugins. agentd must stay small, so `agentd
+// update`, `agentd uninstall` and `agentd enroll` delegate the steps to fleet-plugins. Both programs always
+// have the same version, so the arguments and the output need not stay compatible between releases.
 //
 // The package must not know the plane or credentials.
 package maintain
@@ -34,7 +34,7 @@ const Verb = "maintain"
 // outcome is the output of the program. Package agentd/cli reads it.
 type outcome struct {
 	Doc             *wire.Install
-	Exit            int // 0: there was no error
+	Exit            int // the exit code; 0 on success
 	Code, Msg, Hint string
 }
 
@@ -62,7 +62,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// A terminal or a pipe that closes must not end the program between two steps.
+	// Keep running if the terminal or a pipe closes, so that the work does not stop halfway.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 	o.local.Notef = func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }
 	o.local.Report = func(s wire.Step) {
@@ -112,7 +112,7 @@ func (o options) update(ctx context.Context, open func(string, artifact.Signers)
 	}
 	a, err := open(file, signers)
 	if errors.Is(err, artifact.ErrUntrusted) {
-		return nil, fault.Of(err).WithHint("this machine trusts the keys in %s; to trust the keys of a bundle, compare its SHA-256 and run it with sh", o.signers)
+		return nil, fault.Of(err).WithHint("this machine trusts the keys in %s; to trust the keys in a bundle, verify the bundle's SHA-256 and run it with sh", o.signers)
 	}
 	if err != nil {
 		return nil, err

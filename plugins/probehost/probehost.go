@@ -37,7 +37,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// maxFile is the largest document that is read from the data directory, in bytes.
+// maxFile is the size limit for a document in the data directory, in bytes.
 const maxFile = 64 << 10
 
 // options are the command-line flags.
@@ -51,7 +51,7 @@ type options struct {
 // Main runs the program and returns its exit code. The code is 0 if the document was
 // printed, even if the probes found problems.
 func Main(args []string, version string, stdout, stderr io.Writer) int {
-	stdout, stderr = printable.Lines(stdout), printable.Lines(stderr) // escape control characters, because plugins can write part of the text
+	stdout, stderr = printable.Lines(stdout), printable.Lines(stderr) // escape control characters, because some of the text comes from plugins
 	var o options
 	f := flag.NewFlagSet("agentd-probes", flag.ContinueOnError)
 	f.SetOutput(stderr)
@@ -93,7 +93,7 @@ func run(o options, version string, stdout, stderr io.Writer) error {
 	}
 	if !catalog.FitsRunBase(runBase) {
 		runBase = "/tmp/fleet-probes-" + strconv.Itoa(os.Geteuid())
-		defer os.Remove(runBase) // if another process still has files in the directory, Remove fails and the directory stays
+		defer os.Remove(runBase) // fails harmlessly if another process still has files there
 	}
 	c := catalog.ForMachine(exe, runBase)
 	c.Version = version
@@ -108,8 +108,8 @@ func run(o options, version string, stdout, stderr io.Writer) error {
 	return json.NewEncoder(stdout).Encode(doc)
 }
 
-// formerNeeds contains the needs of each service manager. It is used for service records of
-// old versions, which do not list the needs. A new service manager needs no entry here.
+// formerNeeds supplies default values for old service records, which lack the Needs field. New service managers
+// do not have to be added here.
 var formerNeeds = map[string][]string{
 	"systemd": {sdk.NeedLinger},
 	"launchd": {sdk.NeedLogin},
@@ -157,9 +157,8 @@ func gather(data string) (sdk.Facts, string, error) {
 	return f, base, nil
 }
 
-// read decodes the JSON document at path into v. A missing document is not an error, but a
-// document with another schema than `want` is. The parameter `schema` is a pointer to the field
-// of v that contains the schema.
+// read decodes the JSON document at path into v. A missing document is not an error, but a schema other than
+// `want` is. `schema` must point to v's schema field.
 func read(path, want string, schema *string, v any) error {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -221,7 +220,7 @@ func one(ctx context.Context, c *catalog.Catalog, name string, h sdk.Host, each 
 	return p.Probe(ctx, h)
 }
 
-// print writes the document for people.
+// print writes the findings as human-readable text.
 func print(w io.Writer, doc wire.Findings) error {
 	for _, p := range doc.Probes {
 		if !p.OK {

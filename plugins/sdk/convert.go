@@ -111,8 +111,8 @@ func clampMillis(ms int64) time.Duration {
 	return time.Duration(min(max(ms, -most), most)) * time.Millisecond
 }
 
-// millis converts a duration to milliseconds. It rounds up, so that a short timeout never
-// becomes 0, which means no timeout.
+// millis converts a duration to milliseconds. It rounds up, so that a short timeout never becomes 0, which
+// would disable the timeout.
 func millis(d time.Duration) uint32 {
 	return uint32(min(max((d+time.Millisecond-1)/time.Millisecond, 0), 1<<31))
 }
@@ -134,8 +134,8 @@ func specFromWire(p *servicev1.Spec) Spec {
 	}
 }
 
-// seconds converts a duration to seconds. It rounds up, so that a short timeout never becomes
-// 0, which means no timeout.
+// seconds converts a duration to seconds. It rounds up, so that a short timeout never becomes 0, which would
+// disable the timeout.
 func seconds(d time.Duration) uint32 {
 	return uint32(min(max((d+time.Second-1)/time.Second, 0), math.MaxUint32))
 }

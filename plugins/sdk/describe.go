@@ -52,10 +52,9 @@ type Description struct {
 	// Ways lists how a transport can connect to a target. The values are Way constants, such
 	// as WayJumps. Only transports set it. Empty means only WayDirect.
 	Ways []string `json:"ways,omitempty"`
-	// Needs lists what a service in ScopeUser needs so that it keeps running after the
-	// account's last logout and starts after a reboot. The values are Need constants, such as
-	// NeedLinger. Only service managers set it. fleet checks each need on the machine every
-	// few minutes, and reports a blocker if the machine does not meet it.
+	// Needs lists the conditions that a ScopeUser service requires to survive logouts and reboots. The values
+	// are Need constants, such as NeedLinger. Only service managers set this field. fleet checks each condition
+	// on the machine every few minutes, and reports a blocker if the machine does not meet it.
 	Needs []string `json:"needs,omitempty"`
 	// Summary describes the plugin in one line.
 	Summary string `json:"summary,omitempty"`
@@ -68,7 +67,7 @@ const (
 	WayProgram = "proxy_command" // through the program in Target.Proxy
 )
 
-// Values for Description.Needs. Each names one need that a service in ScopeUser can have.
+// Values for Description.Needs. They apply only to ScopeUser services.
 const (
 	// NeedLinger means that lingering must be enabled for the account in systemd-logind.
 	// Otherwise, the service stops at the account's last logout and does not start at boot. A
@@ -80,16 +79,16 @@ const (
 	// NeedBackground means that the system must not kill the account's processes at its last
 	// logout (KillUserProcesses=no or KillExcludeUsers in logind.conf).
 	NeedBackground = "background"
-	// NeedCrontab means that the account's crontab must have an @reboot line that runs a program
-	// in the subdirectory service/ of Spec.DataDir.
+	// NeedCrontab means that the account's crontab must have an @reboot line that runs a program under
+	// Spec.DataDir/service/.
 	NeedCrontab = "crontab"
 )
 
 // FileName returns the file name of the plugin's executable, fleet-KIND-NAME.
 func (d Description) FileName() string { return "fleet-" + string(d.Kind) + "-" + d.Name }
 
-// These expressions are compiled only at their first use. Programs that often run without plugins, such
-// as fleet-host, therefore start faster.
+// These expressions are compiled on first use, so that programs such as fleet-host start faster when they need
+// no plugin.
 var (
 	fileName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^fleet-(transport|service|probe)-([a-z0-9][a-z0-9-]{0,31})$`)
@@ -187,8 +186,7 @@ func (d Description) Check() error {
 	return nil
 }
 
-// printable reports whether s is valid UTF-8 without control characters, with at
-// most max bytes.
+// printable reports whether s is valid UTF-8, has no control characters and is at most `max` bytes long.
 func printable(s string, max int) bool {
 	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {
 		return r < 0x20 || r >= 0x7f && r < 0xa0

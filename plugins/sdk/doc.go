@@ -1,4 +1,4 @@
-// Package sdk is the only package of fleet that a plugin imports.
+// Package sdk is the only fleet package that a plugin needs to import.
 //
 // A plugin is a program with the name fleet-KIND-NAME that implements one
 // interface: ServiceManager, Probe or Transport. Its main function is one call:

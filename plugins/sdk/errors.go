@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A plugin and its host return these errors to each other, and the receiver recognizes them
-// with errors.Is. This also works for fs.ErrNotExist, context.Canceled and
-// context.DeadlineExceeded. Of any other error, the receiver gets only the text.
+// A plugin and its host return these errors to each other, and the receiver recognizes them with errors.Is.
+// This also works for fs.ErrNotExist, context.Canceled and context.DeadlineExceeded. For any other error, the
+// receiver gets only the text.
 var (
 	ErrDenied      = errors.New("not permitted")       // the rights of the account or the current Phase do not allow the call
 	ErrUnreachable = errors.New("machine unreachable") // the connection to the machine is lost
@@ -22,8 +22,7 @@ var (
 	ErrInvalid     = errors.New("invalid")             // the arguments are invalid
 )
 
-// kept lists the errors that errors.Is still recognizes after they were sent to the other
-// process, with the gRPC code that is sent for each.
+// kept maps gRPC codes to the errors that errors.Is still recognizes in the receiving process.
 var kept = []struct {
 	code codes.Code
 	err  error
@@ -60,8 +59,7 @@ func ErrorToWire(err error) error {
 	return status.Error(code, text)
 }
 
-// remoteError is an error from the other process. If its gRPC code is in the list `kept`, it
-// unwraps to the error that the list contains for this code.
+// remoteError is an error from the other process. It unwraps to the matching error in `kept`, if any.
 type remoteError struct {
 	text    string
 	meaning error
@@ -89,9 +87,8 @@ func ErrorFromWire(err error) error {
 	return &remoteError{text: harmless(s.Message()), lost: s.Code() == codes.Unavailable}
 }
 
-// harmless limits the length of an error text from the other process, and escapes control
-// characters and invisible characters, except line breaks and tabs. A plugin of a vendor possibly
-// does neither, and programs such as agentd-probes print the text to a terminal.
+// harmless makes an error text from the other process safe to print on a terminal, because a vendor's plugin
+// may send anything. It truncates the text and escapes all non-printing characters except newlines and tabs.
 func harmless(text string) string {
 	text = strings.ReplaceAll(text[:min(len(text), maxErrorText)], "\r\n", "\n")
 	var b strings.Builder
@@ -105,9 +102,8 @@ func harmless(text string) string {
 	return b.String()
 }
 
-// ConnectionLost reports whether an error that ErrorFromWire returned can mean that the other
-// process has exited. It is also true for a canceled call, because gRPC uses the same code for
-// a closed connection.
+// ConnectionLost reports whether an error from ErrorFromWire suggests that the other process has exited. It is
+// also true for a canceled call, because gRPC uses the same code for a closed connection.
 func ConnectionLost(err error) bool {
 	var r *remoteError
 	return errors.As(err, &r) && (r.lost || r.meaning == context.Canceled)

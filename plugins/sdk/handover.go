@@ -15,15 +15,14 @@ const (
 	HandoverStream     = 'S' // the data of the connection follows
 )
 
-// handOver passes conn to the host that listens on socket. A TCP or UNIX connection is passed
-// as a file descriptor. The data of any other connection is copied until one end closes. If
-// the error is nil, the caller must not use conn anymore. detached is true if the connection
-// does not need the plugin anymore.
+// handOver passes conn to the host that listens on socket. A TCP or UNIX connection is passed as a file
+// descriptor. For other connections, the data is relayed until one end closes. If the error is nil, the caller
+// must not use conn anymore. `detached` reports whether the connection works without the plugin.
 func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool, err error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
-		return false, fmt.Errorf("cannot connect to the host's socket for the connection: %w", err)
+		return false, fmt.Errorf("cannot connect to the host's handover socket: %w", err)
 	}
 	u := c.(*net.UnixConn)
 	switch conn.(type) {
@@ -43,8 +42,8 @@ func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool,
 	return false, nil
 }
 
-// sendDescriptor sends the first byte and the file descriptor in one message. It
-// does not change the flags of the descriptor.
+// sendDescriptor sends the HandoverDescriptor byte and the file descriptor in one message. It does not change
+// the flags of the descriptor.
 func sendDescriptor(u *net.UnixConn, conn syscall.Conn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {

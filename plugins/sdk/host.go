@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Host gives a plugin access to one machine, with the rights of one account. During
-// an install, the machine is remote, and the calls use a person's SSH connection. For a
-// probe on an installed machine, they are local. A Host is safe for concurrent use.
+// Host gives a plugin access to one machine, with the rights of one account. During an install, the machine is
+// remote, and the calls use a person's SSH connection. For a probe on an installed machine, the calls are
+// local. A Host is safe for concurrent use.
 //
 // A method returns fs.ErrNotExist if a path or program does not exist, ErrDenied if the
 // account lacks the rights or the current Phase does not allow the call, and ErrUnreachable
@@ -31,9 +31,8 @@ type Host interface {
 	// Description.Commands, never as root and never with input.
 	Run(ctx context.Context, c Command) (Result, error)
 
-	// ReadFile reads at most limit bytes from the start of a file. 0 means
-	// DefaultRead, and MaxRead is the maximum. The second result is true if the
-	// file is longer.
+	// ReadFile reads at most `limit` bytes from the start of a file. A limit of 0 means DefaultRead, and limits
+	// are capped at MaxRead. The second result is true if the file is longer.
 	ReadFile(ctx context.Context, path string, limit int) ([]byte, bool, error)
 
 	// Stat describes a file. It does not follow a symbolic link.
@@ -44,15 +43,15 @@ type Host interface {
 	Progress(ctx context.Context, message string)
 }
 
-// Size limits of Host, in bytes.
+// Size limits for Host methods, in bytes.
 const (
-	DefaultRead = 64 << 10 // default limit for ReadFile, and for each output of Run
-	MaxRead     = 1 << 20  // largest limit for ReadFile, and for each output of Run
-	MaxStdin    = 64 << 10 // maximum size of the input of Run
+	DefaultRead = 64 << 10 // default limit for ReadFile, and for each output stream of Run
+	MaxRead     = 1 << 20  // largest limit for ReadFile, and for each output stream of Run
+	MaxStdin    = 64 << 10 // size limit for Command.Stdin
 )
 
-// ClampRead returns the size limit that applies, in bytes, if a plugin requests the given limit:
-// 0 becomes DefaultRead, and a limit above MaxRead becomes MaxRead.
+// ClampRead turns a requested size limit into the effective one, in bytes: 0 becomes DefaultRead, and anything
+// above MaxRead becomes MaxRead.
 func ClampRead(limit int) int {
 	switch {
 	case limit <= 0:
@@ -80,7 +79,7 @@ type Phase string
 const (
 	PhaseUnconfirmed Phase = "unconfirmed" // the host key is not confirmed; Host.Run accepts only the commands in Description.Commands
 	PhaseExamine     Phase = "examine"     // the host key is confirmed, but the plugin must not change anything yet
-	PhaseChange      Phase = "change"      // the plugin can change the machine, because a person asked for that, for example with an install
+	PhaseChange      Phase = "change"      // a person asked for a change, such as an install, so the plugin may modify the machine
 	PhaseResident    Phase = "resident"    // the plugin runs on the machine itself, on a schedule
 )
 
@@ -95,9 +94,9 @@ type Facts struct {
 	Home      string // absolute path of the home directory
 	Privilege Privilege
 	Phase     Phase
-	// ClockOffset is the machine's wall clock minus a reference clock, or nil if the two
-	// clocks were not compared. The reference is the plane's clock on an installed machine,
-	// and the person's clock during an install.
+	// ClockOffset is the machine's wall clock minus a reference clock, or nil if the two clocks were not
+	// compared. The reference is the plane's clock on an installed machine, and the workstation's clock during
+	// an install.
 	ClockOffset *time.Duration
 	// DataDir is the absolute path of the agent's data directory. Before an
 	// install, it is the path at which an install would create the directory.
@@ -107,9 +106,8 @@ type Facts struct {
 	CredentialWriteError string
 	Scope                Scope  // scope of the agent's service; empty if it is not known yet
 	ServiceManager       string // name of the service manager plugin; empty if it is not known yet
-	// ServiceNeeds lists what the agent's service needs so that it keeps running after a
-	// logout and starts after a reboot. The values are the Need constants that the service
-	// manager declares. It has a meaning only in ScopeUser.
+	// ServiceNeeds lists the conditions that the agent's service requires to survive logouts and reboots. The
+	// values are the Need constants that the service manager declares. They apply only in ScopeUser.
 	ServiceNeeds []string
 }
 
@@ -125,7 +123,7 @@ type Command struct {
 	Argv   []string // the program and its arguments; a program without an absolute path must be in PATH
 	AsRoot bool     // run as root, with sudo if necessary; Host.Run returns ErrDenied if sudo needs a password
 	Stdin  []byte   // standard input, at most MaxStdin bytes; never a secret
-	Limit  int      // limit for each output, as for Host.ReadFile
+	Limit  int      // size limit for each output stream, in bytes; see ClampRead
 }
 
 // Result contains the exit code and output of a program that Host.Run has run.
@@ -133,7 +131,7 @@ type Result struct {
 	Exit      int // exit code; 128 plus the signal number if a signal killed the program
 	Stdout    []byte
 	Stderr    []byte
-	Truncated bool // an output was longer than the limit
+	Truncated bool // Stdout or Stderr exceeded Command.Limit
 }
 
 // FileInfo is the result of Host.Stat.

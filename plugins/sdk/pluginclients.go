@@ -109,12 +109,11 @@ func (p *ProbeClient) Codes(ctx context.Context) ([]string, error) {
 	return r.GetCodes(), ErrorFromWire(err)
 }
 
-// maxFindings is the largest number of findings of one probe.
+// maxFindings limits how many findings one probe may report.
 const maxFindings = 64
 
-// Probe returns the findings of the plugin. If they break the rules of the
-// interface Probe, it returns an error, because an invalid answer must not count as
-// "no findings".
+// Probe returns the findings of the plugin. If they break the rules of the interface Probe, it returns an
+// error, because an invalid answer must not be mistaken for "no findings".
 func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 	codes, err := p.Codes(ctx)
 	if err != nil {
@@ -147,9 +146,9 @@ func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 	return out, nil
 }
 
-// RemoteDial makes a transport plugin connect to a target. The plugin passes the connection
-// to the UNIX socket on which the caller listens. RemoteDial returns the address of the other
-// end, to show to people. detached is true if the connection does not need the plugin anymore.
+// RemoteDial makes a transport plugin connect to a target. The plugin passes the connection to the UNIX socket
+// on which the caller listens. RemoteDial returns the remote address for display. `detached` reports whether
+// the connection works without the plugin.
 func RemoteDial(ctx context.Context, cc grpc.ClientConnInterface, t Target, socket string) (remote string, detached bool, err error) {
 	r, err := transportv1.NewTransportServiceClient(cc).Dial(ctx, &transportv1.DialRequest{
 		Destination: t.Destination, Target: hopToWire(t.Hop), Jumps: hopsToWire(t.Jumps),
@@ -201,7 +200,7 @@ func (s transportHostServer) Progress(ctx context.Context, r *transportv1.Progre
 	return &transportv1.ProgressResponse{}, nil
 }
 
-// maxOutput is the largest output of one call, in bytes.
+// maxOutput limits the data in one Output call, in bytes.
 const maxOutput = 64 << 10
 
 func (s transportHostServer) Output(ctx context.Context, r *transportv1.OutputRequest) (*transportv1.OutputResponse, error) {

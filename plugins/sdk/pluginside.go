@@ -76,7 +76,7 @@ func (s serviceServer) Render(ctx context.Context, r *servicev1.RenderRequest) (
 	return renderedToWire(out), ErrorToWire(err)
 }
 
-// s.act calls f(), a method of ServiceManager that returns only an error.
+// act calls f(), which is any ServiceManager method that returns only an error.
 func (s serviceServer) act(ctx context.Context, machine string, spec *servicev1.Spec, f func(context.Context, Host, Spec) error) error {
 	h, err := s.a.host(machine)
 	if err != nil {

@@ -6,9 +6,8 @@ import "context"
 // fleet runs every probe every few minutes. It also runs the probes before an
 // install.
 type Probe interface {
-	// Codes returns every code that Probe can report. It must not access a machine.
-	// The codes of a vendor have the form VENDOR.CODE, such as
-	// acme.license_expired.
+	// Codes returns every code that Probe can report. It must not access a machine. Vendor codes have the form
+	// VENDOR.CODE, such as acme.license_expired.
 	Codes() []string
 	// Probe returns all current findings, at most one per code. fleet treats a problem
 	// that is not in the list as solved. If Probe cannot find out whether there is a

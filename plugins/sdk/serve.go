@@ -29,8 +29,8 @@ const ProtocolVersion = 1
 // MaxMessage is the largest message between a plugin and its host, in bytes.
 const MaxMessage = 4 << 20
 
-// EnvRunDir is the environment variable with the path of the directory for the plugin's
-// sockets. The host creates and removes this directory. If the host dies, the SDK removes it.
+// EnvRunDir is the environment variable that names the plugin's socket directory. The host creates and removes
+// this directory. If the host dies, the SDK removes it.
 const EnvRunDir = "FLEET_PLUGIN_RUN_DIR"
 
 // Plugin is a complete plugin. Main runs it.

@@ -13,8 +13,8 @@ import (
 // Calling a method twice must have the same effect as calling it once. A method that the
 // service manager cannot support returns ErrUnsupported.
 //
-// A plugin also declares what its services need so that they keep running after a logout and
-// start after a reboot: in Description.Needs and in Detection.Linger.
+// A plugin also uses Description.Needs and Detection.Linger to declare what its services require to survive
+// logouts and reboots.
 type ServiceManager interface {
 	// Detect reports whether this service manager can run the agent on the machine, and how
 	// suitable it is. It must not change anything.
@@ -30,8 +30,8 @@ type ServiceManager interface {
 	// error that explains why and wraps ErrUnsupported. fleet shows this error and still
 	// calls Start.
 	Enable(ctx context.Context, h Host, s Spec) error
-	// Start starts the service if it is not running. It does not have to wait until the
-	// service runs, because fleet then calls Status to see whether it does.
+	// Start starts the service if it is not running. It does not have to wait until the service runs, because
+	// fleet checks that with Status.
 	Start(ctx context.Context, h Host, s Spec) error
 	// Stop stops the main process of the service and no other process. The service
 	// stays down until it is started again or the machine boots.
@@ -43,8 +43,8 @@ type ServiceManager interface {
 	Status(ctx context.Context, h Host, s Spec) (Status, error)
 	// Logs returns the last lines of the service's log.
 	Logs(ctx context.Context, h Host, s Spec, lines int) ([]byte, error)
-	// Linger reports whether the services of the account keep running after its last logout.
-	// If enable is true, Linger first enables lingering for the account.
+	// Linger reports whether the services of the account keep running after its last logout. If `enable` is
+	// true, Linger first enables lingering for the account.
 	Linger(ctx context.Context, h Host, s Spec, enable bool) (Linger, error)
 	// Disable stops the service and undoes Enable. fleet then removes the files and
 	// calls Reload.
@@ -68,8 +68,8 @@ type Spec struct {
 	User         string        // the account that the service runs as
 	Argv         []string      // the absolute path of the program, and its arguments
 	DataDir      string        // absolute path of the agent's data directory
-	RuntimeDir   string        // absolute path of a directory; if the account cannot create it, the service manager must do so, with mode 0700
-	LogFile      string        // absolute path of the file for the agent's output, if the service manager has no log of its own; fleet creates its directory
+	RuntimeDir   string        // absolute path of the agent's socket directory; the service manager must create it (mode 0700) if the account cannot
+	LogFile      string        // absolute path of the agent's log, used if the service manager keeps none; fleet creates the parent directory
 	Latch        string        // absolute path; while this file exists, the service must not start by itself
 	StartTimeout time.Duration // whole seconds, up to one hour
 	StopTimeout  time.Duration // whole seconds, up to one hour
@@ -77,7 +77,7 @@ type Spec struct {
 
 // Detection is the result of ServiceManager.Detect.
 type Detection struct {
-	Score          int     // 0 if this service manager cannot run the agent; up to 100 if it is the system's native one
+	Score          int     // from 0 (cannot run the agent) to 100 (the system's native service manager)
 	Reason         string  // a sentence that explains the score
 	Scopes         []Scope // the scopes that the account can use with its current privilege
 	SparesSessions bool    // stopping the service does not stop sessions, which are child processes of the agent
@@ -92,9 +92,8 @@ type Rendered struct {
 	Files   []File
 	Unit    string   // the service manager's name for the service, such as fleet-agent.service
 	Caveats []string // limitations on this machine, one sentence each
-	// The commands with which the account itself starts, stops and restarts the
-	// service on the machine, without a shell. A command is empty if it needs root
-	// rights.
+	// The commands that the account runs on the machine to start, stop and restart the service. They run
+	// without a shell. Leave a command empty if it would need root.
 	StartArgv, StopArgv, RestartArgv []string
 }
 
@@ -102,7 +101,7 @@ type Rendered struct {
 type File struct {
 	Path    string      // absolute path
 	Mode    fs.FileMode // permission bits
-	Owner   string      // root or the name of the account; fleet creates missing directories with mode 0755 for root and 0700 for the account
+	Owner   string      // "root" or the account's name; missing parent directories get mode 0755 (root) or 0700 (account)
 	Content []byte
 }
 
@@ -125,7 +124,7 @@ type Status struct {
 	PID      int       // process ID of the main process, or 0 if there is none
 	Since    time.Time // when the service entered this state, or zero if that is unknown
 	LastExit *int      // exit code of the last run, or nil if it is unknown; 128 plus the signal number if a signal killed it
-	AtBoot   bool      // the service starts at boot; in ScopeUser without lingering, at login
+	AtBoot   bool      // the service starts at boot (or at login, for ScopeUser without lingering)
 	Detail   string    // the service manager's description of the state, to show to people
 }
 

@@ -11,11 +11,10 @@ import (
 //
 // If a Transport implements io.Closer, the SDK calls Close when the host stops the plugin.
 type Transport interface {
-	// Dial connects to the target. The SDK takes over the returned connection and passes it
-	// to the host. It passes a TCP or UNIX connection as a file descriptor, so that no data
-	// goes through the plugin. It copies the data of any other connection. When the host has
-	// received a file descriptor, it stops the plugin, unless the connection has the type
-	// Needed.
+	// Dial connects to the target. The SDK takes over the returned connection and passes it to the host. It
+	// passes a TCP or UNIX connection as a file descriptor, so that no data goes through the plugin. For other
+	// connections, the SDK relays the data. When the host has received a file descriptor, it stops the plugin,
+	// unless the connection has the type Needed.
 	//
 	// The text of a *net.OpError is shown to the person unchanged.
 	Dial(ctx context.Context, th TransportHost, t Target) (net.Conn, error)
@@ -30,8 +29,8 @@ type Hop struct {
 	// The algorithms to offer to the hop, in order, with OpenSSH's names. If a list
 	// is nil, the plugin offers the ones that it supports, except weak ones.
 	KeyExchanges, Ciphers, MACs []string
-	// ConnectTimeout limits the time until the key exchange has ended. 0 means that
-	// it is not configured.
+	// ConnectTimeout limits the time for connecting and completing the key exchange. It is 0 if no timeout is
+	// configured.
 	ConnectTimeout time.Duration
 }
 
@@ -51,8 +50,8 @@ type Target struct {
 // ssh_config(5) does. Its standard input and output are the connection.
 type Proxy struct {
 	Command string // command line for a shell, with all tokens expanded; empty if there is no ProxyCommand
-	// Environ and Dir are the person's environment variables and working directory.
-	// The plugin itself does not run with them.
+	// Environ and Dir are the person's environment variables and working directory. They are meant for the
+	// program; the plugin has its own.
 	Environ []string
 	Dir     string
 	// PassesDescriptor means that the program passes a connected file descriptor on
@@ -78,9 +77,8 @@ type TransportHost interface {
 	// key is in SSH wire format. If VerifyHostKey returns an error, the transport must
 	// not log in to the hop.
 	VerifyHostKey(ctx context.Context, hop string, key []byte, remote string) error
-	// AgentSocket returns the path of a UNIX socket with an ssh-agent for the hop. The
-	// ssh-agent signs only logins of that hop's user to that hop. An empty path means
-	// that there is no ssh-agent.
+	// AgentSocket returns the path of a UNIX socket with an ssh-agent for the hop. The ssh-agent signs only
+	// requests to log in to that hop as Hop.User. An empty path means that there is no ssh-agent.
 	AgentSocket(ctx context.Context, hop string) (string, error)
 	// Progress shows the person one line of text. The host is allowed to ignore it.
 	Progress(ctx context.Context, message string)

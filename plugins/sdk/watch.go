@@ -9,8 +9,7 @@ import (
 	"syscall"
 )
 
-// RunDirPrefix is the prefix of the base name of each directory for a plugin's sockets. See
-// EnvRunDir.
+// RunDirPrefix starts the name of every plugin socket directory. See EnvRunDir.
 const RunDirPrefix = "fp"
 
 // watchHost makes the plugin exit when its host exits for any reason.

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// credentialKinds tests moves to mutual TLS and back. Every move is durable before
-// it is answered. After a crash between the request for a certificate and its first
-// use, the bearer secret still works.
+// credentialKinds tests switching a machine to mutual TLS and back. Each switch is durable before the store
+// returns. After a crash between the request for a certificate and its first use, the bearer secret still
+// works.
 func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	ctx := t.Context()
 	s := fx.Open(t)

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// applicant is a waiting machine with its secrets.
+// applicant is a machine that waits for approval, along with its secrets.
 type applicant struct {
 	code                     string
 	installation, cred, poll secret.Text
@@ -49,8 +49,8 @@ func apply(t testing.TB, s store.Store, at time.Time) applicant {
 	return a
 }
 
-// enrollments tests that a request is approved once and collected once, by the
-// machine that sent it. All other results must look like an unknown code.
+// enrollments tests that a request can be approved only once, and that only the requesting machine can collect
+// the approval, also once. Used, denied, expired and replaced codes must look like unknown codes.
 func enrollments(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
@@ -108,8 +108,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A request replaces another one with the same poll secret. Otherwise, more than
-	// enroll.MaxPending requests could wait.
+	// A request replaces another one with the same poll secret. Otherwise, more than enroll.MaxPending requests
+	// could be pending.
 	for range 2 {
 		first := newApplicant()
 		second := newApplicant()
@@ -181,9 +181,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	s.Close()
 }
 
-// guesses tests that a person cannot exceed the limit for wrong codes with several
-// sessions, parallel requests or a crash of the plane, and that others are not
-// affected.
+// guesses tests the limit on wrong enrollment codes. A person cannot get around it with several sessions,
+// parallel requests or a plane crash, and one person's guesses do not block anybody else.
 func guesses(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
@@ -224,11 +223,10 @@ func guesses(t *testing.T, f Fixture) { // R7
 	if _, err := s.Look(ctx, late.digest(), Member, Base.Add(enroll.Window)); err != nil {
 		t.Fatal("the person is still blocked after the window:", err)
 	}
-	// An unlock must forget the wrong codes, because a thief may have entered them.
+	// Unlocking a person must reset the count of wrong codes, because a thief may have entered them.
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, Member.Person, wire.RoleMember, "SHA256:m")
-	// This includes an unlock with Since of a person who is not locked, because the only owner cannot
-	// be locked.
+	// A sole owner cannot be locked, so an unlock with Since must also work for a person who is not locked.
 	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, Since: Base.Add(time.Hour)}}} {
 		for _, c := range unlock {
 			if _, err := s.ChangePerson(ctx, change(c, Member.Person)); err != nil {
@@ -243,15 +241,15 @@ func guesses(t *testing.T, f Fixture) { // R7
 	}
 }
 
-// floods tests a flood of requests. Strangers send more requests than the store can hold. This must
-// remove only requests of their own network, and no request that a person has looked at.
+// floods sends more enrollment requests than the store can hold. The store may evict only requests from the
+// flooding network, and must keep every request that a person has looked at.
 func floods(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	defer func() { s.Close() }()
 	machines := make([]applicant, 8)
 	for i := range machines {
 		machines[i] = newApplicant()
-		if err := machines[i].askFrom(t, s, Base, enroll.Network{byte(min(i, 1))}); err != nil { // the first one is in the network of the flood
+		if err := machines[i].askFrom(t, s, Base, enroll.Network{byte(min(i, 1))}); err != nil { // machine 0 shares the flood's network
 			t.Fatal(err)
 		}
 	}

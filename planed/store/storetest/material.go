@@ -19,7 +19,7 @@ func nobody(string) bool { return false }
 
 func holding(target int64) func(int64) bool { return func(v int64) bool { return v == target } }
 
-// gated sends a check with a version of the gate token.
+// gated sends a check that presents the given version of the gate token.
 func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at time.Time) {
 	t.Helper()
 	b.Seq++
@@ -46,8 +46,7 @@ var (
 	two = engine.Holding{Version: 2, Digest: secret.New("fg_").Digest()}
 )
 
-// rollTo starts a rotation from version 1 to version 2 and advances it to the step
-// roll.
+// rollTo starts a rotation from version 1 to version 2 and advances it to the "roll" step.
 func rollTo(t *testing.T, s store.Store) {
 	t.Helper()
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(one, nil, Base) })
@@ -59,8 +58,8 @@ func rollTo(t *testing.T, s store.Store) {
 	})
 }
 
-// gateUses tests that the last presented version is durable before the answer. Uses
-// of the retiring version are flushed like the times of checks.
+// gateUses tests that the gate token version in a check is durable before the store returns. The use counts for
+// the retiring version become durable only at the next flush, like check times.
 func gateUses(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	moved, behind, deleted := newBox(t, s, Owner), newBox(t, s, Owner), newBox(t, s, Owner)
@@ -127,8 +126,7 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	s.Close()
 }
 
-// steering tests that a change of the state and its events are durable together, or
-// not at all.
+// steering tests that a rotation's new state and its audit events are stored atomically.
 func steering(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	session := join(t, s, Owner.Person, wire.RoleOwner, "SHA256:x").Digest()

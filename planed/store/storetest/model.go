@@ -17,7 +17,7 @@ import (
 type modelBox struct {
 	box      *Box
 	inst     secret.Digest
-	secrets  []secret.Text // by generation, from 1; the last one is the staged or the current one
+	secrets  []secret.Text // one secret per generation, starting at 1; the last is staged or current
 	current  int
 	proven   bool
 	deleted  bool
@@ -38,8 +38,8 @@ func (m *modelBox) want(gen int) identity.Standing {
 	return identity.Behind
 }
 
-// model runs random operations, crashes and reopenings on a store and on a simple
-// model, and compares them. Answered changes must never be lost.
+// model runs random operations, crashes and reopenings on a store and on a simple model, and compares them.
+// Acknowledged changes must never be lost.
 func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 	rapid.Check(t, func(rt *rapid.T) {
 		f := fresh(t)
@@ -129,7 +129,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				}
 				s = f.Open(t)
 				for _, m := range boxes {
-					m.box.Instance += "x" // a new run, because the store lost the latest sequence number
+					m.box.Instance += "x" // act as a restarted agent, because the store lost the latest sequence number
 					if len(m.box.Instance) > 30 {
 						m.box.Instance = "a"
 					}

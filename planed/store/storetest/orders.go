@@ -57,7 +57,7 @@ func (b *Box) report(t *testing.T, s store.Store, id string, r wire.OrderReport)
 	}
 }
 
-// states returns the state and the code of each order of a machine, the latest first.
+// states returns the ID, state and code of every order for a machine, newest first.
 func states(t *testing.T, s store.Store, b *Box, at time.Time) (all []string) {
 	t.Helper()
 	orders, _, err := s.Orders(t.Context(), store.OrderFilter{Machine: b.ID, Limit: 100, Now: at}, Owner)
@@ -139,7 +139,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	if did, err := s.ReportOrder(t.Context(), other.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Order != nil {
 		t.Errorf("another machine reports about the order: %v, %v", did.Order, err)
 	}
-	// A claim with the next secret promotes this secret, like a check.
+	// Claiming an order with the next secret promotes that secret, just as a check does.
 	next := secret.New("fm_")
 	if _, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: next.Digest(), At: Base}); err != nil {
 		t.Fatal(err)
@@ -197,8 +197,8 @@ func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 	clean(t, s)
 }
 
-// ordersEndWithRights tests that a machine gets no waiting order after its submitter was locked,
-// after the machine was deleted, or after a transfer without the orders.
+// ordersEndWithRights tests that a waiting order is cancelled when its submitter is locked, when its machine is
+// deleted, or when the machine is transferred without KeepOrders.
 func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	s := f.Open(t)
 	defer s.Close()
@@ -251,8 +251,8 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	clean(t, s)
 }
 
-// newPersonGetsNoOrders tests that a new person does not get the orders of a removed person with the
-// same name.
+// newPersonGetsNoOrders tests that a new person does not inherit the orders of a removed person with the same
+// name.
 func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 	s := f.Open(t)
 	defer s.Close()

@@ -46,7 +46,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if err := s.CreateToken(ctx, k, tok.Digest(), Member); err != nil {
 		t.Fatal(err)
 	}
-	// An attacker with the session of mo may have made this invitation.
+	// An attacker may have created this invitation with mo's session.
 	made := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{Actor: "person:mo", Session: mo.Digest(), Digest: made.Digest(), Person: "eve", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
 		t.Fatal(err)
@@ -64,7 +64,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 		t.Fatal("a member adds a key for another person, want ErrNotYours:", err)
 	}
 	add.By = Member
-	for range 2 { // a repetition changes nothing
+	for range 2 { // adding the key again changes nothing
 		if _, err := s.ChangePerson(ctx, add); err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: secret.New("fi_").Digest(), Person: "mo", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("invitation for a locked person, want ErrLocked:", err)
 	}
-	// Requests that were accepted before the lock change nothing after it.
+	// A request that was authenticated before the lock must fail if it reaches the store afterwards.
 	late := Member
 	late.Session = mo.Digest()
 	label := store.Change{By: late, At: Base, Label: &store.LabelChange{Set: map[string]string{"a": "b"}}}

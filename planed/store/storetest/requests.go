@@ -116,8 +116,8 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal(err)
 	}
 	want("deleted", store.Rotations{})
-	// If the clock was set back, the time at which a credential was issued can be in the future.
-	// Such a credential counts as old.
+	// If the clock was set back, a credential's issue time can be in the future. Such a credential is treated
+	// as old.
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Wish{Kind: "rotate", OlderThan: time.Hour}})
@@ -126,8 +126,8 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	}
 }
 
-// askedAtOnce sends many requests to rotate at the same time, with different times.
-// They must become one request, which one answer clears.
+// askedAtOnce sends many concurrent rotation requests with different timestamps. The store must merge them into
+// one request, which a single answer clears.
 func askedAtOnce(t *testing.T, f Fixture) { // R16
 	s := f.Open(t)
 	defer s.Close()
@@ -170,7 +170,7 @@ func requests(t *testing.T, f Fixture) { // R16
 		}
 	}
 	ask("logs", Base)
-	ask("logs", Base.Add(time.Second)) // this request joins the first one
+	ask("logs", Base.Add(time.Second)) // this request is merged into the first one
 	out := b.send(t, s, b.Secret, Base)
 	if !out.Asked.Logs.Equal(Base) || !out.Asked.Rotate.IsZero() {
 		t.Fatal(out.Asked)

@@ -29,14 +29,14 @@ type Fixture interface {
 	Crash(t *testing.T, s store.Store)
 }
 
-// These people act in the suite.
+// The people who make changes in the suite.
 var (
 	Owner  = machine.By{Actor: "person:dana", Person: "dana", Owner: true}
 	Member = machine.By{Actor: "person:mo", Person: "mo"}
 	Other  = machine.By{Actor: "person:ola", Person: "ola"}
 )
 
-// Run runs the suite. fresh returns a new, empty store.
+// Run runs the suite. fresh() must return a new, empty store.
 func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 	for _, c := range []struct {
 		name string
@@ -105,7 +105,7 @@ type Box struct {
 	Body     wire.CheckBody
 }
 
-// Running is the body of a check of a running machine.
+// Running returns the check body that a running machine sends.
 func Running(blockers ...string) wire.CheckBody {
 	b := wire.CheckBody{Name: "box", Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: &wire.CheckReadiness{}}
 	for _, code := range blockers {
@@ -114,7 +114,7 @@ func Running(blockers ...string) wire.CheckBody {
 	return b
 }
 
-// Stopping is the body of a check of a stopping machine.
+// Stopping returns the check body that a stopping machine sends.
 func Stopping(reason string) wire.CheckBody {
 	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}}
 }
@@ -139,7 +139,7 @@ func admitBox(t *testing.T, s store.Store, by machine.By, at time.Time) *Box {
 	return b
 }
 
-// send sends a check with a secret and the body of the box.
+// send sends b.Body in a check that is authenticated with sec.
 func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) store.Checked {
 	t.Helper()
 	b.Seq++
@@ -308,7 +308,7 @@ func sequence(t *testing.T, f Fixture) { // R12
 	}
 	say(1, Running(), 1)
 	say(2, Running(), 2)
-	say(5, Running(), 5) // a plain check, so its number is only in memory
+	say(5, Running(), 5) // a plain check, so its sequence number is only in memory
 	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Told.Said != wire.SaidRunning || !r.LastCheck.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
@@ -420,8 +420,7 @@ func reopen(t *testing.T, f Fixture) {
 	if out := b.send(t, s, two, Base); out.Standing != identity.Next {
 		t.Error(out)
 	}
-	// The answer confirmed that the new generation is the current one, so this must survive a
-	// crash.
+	// The store has acknowledged the promotion, so the promotion must survive a crash.
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()

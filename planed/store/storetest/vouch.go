@@ -13,8 +13,7 @@ import (
 	"fleet.example/fleet/planed/vouch"
 )
 
-// rights tries every kind of change that needs a key which vouches for it, and
-// returns the error of each.
+// rights attempts every kind of change that a key must vouch for, and returns each attempt's error.
 func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string]error {
 	t.Helper()
 	ctx := t.Context()
@@ -46,12 +45,12 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 	}
 }
 
-// changesNeedAKey tests that a login session alone changes no rights. // R8
+// changesNeedAKey tests that a login session alone is not enough to change access rights (R8).
 func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 	for name, c := range map[string]struct {
 		proof vouch.Proof
 		after time.Duration // time since the login
-		want  error         // nil: the change is made
+		want  error         // nil if the change must succeed
 	}{
 		"a recent login":                {vouch.Proof{}, time.Minute, nil},
 		"an older login":                {vouch.Proof{}, vouch.Recent, vouch.ErrUnsigned},
@@ -78,7 +77,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			for what, err := range rights(t, s, by, Base.Add(c.after)) {
 				want := c.want
 				if what == "add a key" && want == vouch.ErrUntouched {
-					want = nil // dana has no security key that vouches, so she can add one without a touch
+					want = nil // none of dana's security keys can vouch yet, so she need not touch one to add a key
 				}
 				if !errors.Is(err, want) {
 					t.Errorf("%s: %v, want %v", what, err, want)
@@ -88,8 +87,8 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 	}
 }
 
-// newKeysVouchLater tests that a key that was added to a person logs in at once, and
-// changes rights only after an hour.
+// newKeysVouchLater tests that a newly added key can log in at once, but can change access rights only after an
+// hour.
 func newKeysVouchLater(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer func() { s.Close() }()
@@ -103,7 +102,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 	s.Close()
-	s = f.Open(t) // the time at which the key begins to vouch must be in the file
+	s = f.Open(t) // the key's waiting period must survive a restart
 	var young *vouch.YoungError
 	for _, after := range []time.Duration{time.Minute, vouch.Youth - 1, vouch.Youth} {
 		l, session := login("SHA256:new", secret.Text{}, Base.Add(after))
@@ -139,8 +138,8 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 	}
 }
 
-// removedKeysStayAway tests that an unlock removes the keys that a thief added, and that
-// an invitation brings no removed key back.
+// removedKeysStayAway tests that an unlock removes the keys that a thief added, and that an invitation cannot
+// restore a removed key.
 func removedKeysStayAway(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
@@ -196,8 +195,7 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		t.Error("the refused login used up the invitation:", err)
 	}
 
-	// If the person was not locked, an unlock with Since also ends the tokens and invitations
-	// of the thief.
+	// An unlock with Since also revokes the thief's tokens and invitations, even if the person was not locked.
 	for n, name := range []string{"old", "new"} {
 		k := store.Token{Name: name, Owner: "mo", Scopes: []string{"read"}, CreatedAt: at(7 + time.Duration(n)), ExpiresAt: at(99)}
 		if err := s.CreateToken(ctx, k, secret.New("ft_").Digest(), Member); err != nil {
@@ -213,8 +211,8 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	}
 }
 
-// browserEndsWithLogin tests that a browser session is valid for no longer than the login
-// session that opened it, and ends no other login session.
+// browserEndsWithLogin tests that a browser session never outlives the login session that opened it, and that
+// opening many browser sessions does not evict the login session.
 func browserEndsWithLogin(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
@@ -262,8 +260,8 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 	}
 }
 
-// thiefEndsNoOtherSession tests that somebody who has one key or session of a person cannot
-// end the sessions and links that the person opens with another key.
+// thiefEndsNoOtherSession tests that a thief who has stolen one of a person's keys or sessions cannot end the
+// sessions and links that the person opens with another key.
 func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()

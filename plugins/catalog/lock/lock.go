@@ -1,10 +1,10 @@
 // Package lock reads and writes plugins.lock. A lock file lists the plugins that
 // fleet is allowed to run, with the SHA-256 hash and the description of each.
 //
-// The build writes a lock file next to fleet's executables, for fleet's own plugins. Vendors' plugins
-// are in the lock file of the person who installed them, or in one that root writes for all users.
-// A file with the same hash always has the same description. fleet can therefore read the
-// description from the lock, without running the plugin.
+// The build writes a lock file next to fleet's executables, for fleet's own plugins. Vendors' plugins are in
+// the lock file of the person who installed them, or in one that root writes for all users. A plugin's
+// description cannot change unless its hash changes. fleet can therefore read the description from the lock,
+// without running the plugin.
 //
 // The package must not know where lock files are or how plugins are started.
 package lock
@@ -31,7 +31,7 @@ const FileName = "plugins.lock"
 // Schema is the schema of a lock file.
 const Schema = "fleet.plugins-lock/v1"
 
-// maxSize is the largest lock file in bytes.
+// maxSize is the size limit for a lock file, in bytes.
 const maxSize = 4 << 20
 
 // Lock is the content of a lock file.
@@ -151,7 +151,7 @@ func (l Lock) With(e Entry) Lock {
 	return Lock{Schema: Schema, Plugins: append(l.Without(e.File).Plugins, e)}
 }
 
-// Without returns a copy of the lock without an entry.
+// Without returns a copy of the lock with the named file's entry removed.
 func (l Lock) Without(file string) Lock {
 	kept := []Entry{}
 	for _, e := range l.Plugins {

@@ -45,8 +45,7 @@ func (c Check) Report(t Reporter) {
 	}
 }
 
-// patience is the deadline of one check. stepPatience is the deadline of a check
-// that changes a machine.
+// patience is the time limit for one check. Checks that change a machine get stepPatience instead.
 const (
 	patience     = 15 * time.Second
 	stepPatience = 60 * time.Second
@@ -82,8 +81,8 @@ func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Contex
 	s.checks = append(s.checks, c)
 }
 
-// watched is a Host that counts the calls of a plugin. Like fleet itself, it enforces the
-// rules of PhaseUnconfirmed. It also records every command that breaks these rules.
+// watched is a Host that counts the calls that a plugin makes. Like fleet itself, it enforces the rules of
+// PhaseUnconfirmed. It also records every command that breaks these rules.
 type watched struct {
 	sdk.Host
 	desc  sdk.Description

@@ -13,7 +13,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// canStart finds plugins that cannot start a service on any machine. It changes nothing.
+// canStart checks for mistakes that would keep the plugin from starting a service on any machine. It does not
+// change the test machine.
 func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 	s.check("start and restart act on the machine and report a failure", func(ctx context.Context) error {
 		acts := func(name string, do func(context.Context, sdk.Host, sdk.Spec) error) error {
@@ -47,7 +48,7 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 		for _, f := range r.Files {
 			h.text.Write(f.Content)
 		}
-		// Some service managers get the program as an argument of a command, and not in a file.
+		// Some service managers receive the program on a command line instead of in a file.
 		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
 			if !h.has(program) || !h.has(argument) {
 				_ = do(ctx, h, spec)
@@ -91,8 +92,8 @@ func (h *recorder) has(word string) bool {
 	return strings.Contains(h.text.String(), word)
 }
 
-// notStarted adds the result of Start and the end of the service's log to the error of a service that does
-// not run. The context can have ended.
+// notStarted explains why a service is not running: it adds Start's error and a log excerpt to err. It works
+// even if ctx has expired.
 func notStarted(ctx context.Context, m sdk.ServiceManager, h sdk.Host, spec sdk.Spec, err, started error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()

@@ -20,8 +20,8 @@ type Dialer interface {
 
 // TransportEnv contains what the function Transport needs to test a transport.
 type TransportEnv struct {
-	// Target returns the sdk.Target with which the transport reaches an address on this machine, for
-	// example through jump hosts. If Target is nil, the transport connects to the address directly.
+	// Target describes how the transport should reach a local address, for example through jump hosts. If
+	// Target is nil, the transport connects to the address directly.
 	Target func(host string, port int) sdk.Target
 	// Way is one of the Way constants of package sdk. Empty means WayDirect. The other
 	// ways need Target and Hops.
@@ -191,8 +191,8 @@ func listen(serve func(net.Conn) error) (port int, end func(), err error) {
 	return l.Addr().(*net.TCPAddr).Port, func() { l.Close(); <-done }, nil
 }
 
-// Hops are the jump hosts and the TransportHost for the checks of WayJumps and
-// WayProgram. Package hops implements it.
+// Hops controls the jump hosts and the TransportHost in the WayJumps and WayProgram checks. Package hops
+// implements it.
 type Hops interface {
 	Hops() []sdk.Hop
 	Refuse(hop string)
@@ -202,7 +202,7 @@ type Hops interface {
 	Heard(ctx context.Context) string
 }
 
-// s.jumping checks connections through jump hosts.
+// jumping checks connections through jump hosts.
 func (s *suite) jumping(d Dialer, env TransportEnv) {
 	echo := func(c net.Conn) error { _, err := io.Copy(c, c); return err }
 	s.check("the transport does not log in to a jump host whose key is refused", func(ctx context.Context) error {
@@ -253,7 +253,7 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 	})
 }
 
-// s.running checks connections through a ProxyCommand.
+// running checks connections through a ProxyCommand.
 func (s *suite) running(d Dialer, env TransportEnv) {
 	s.check("the output and the exit code of a failed program are reported", func(ctx context.Context) error {
 		t := env.Target("127.0.0.1", 1)
@@ -267,7 +267,7 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 		within, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		if said := env.Hops.Heard(within); !strings.Contains(said, "conformance-word") {
-			return fmt.Errorf("the output %q, which the transport reported, does not contain the output of the program", said)
+			return fmt.Errorf("the transport reported %q, which does not contain the output of the program", said)
 		}
 		if !strings.Contains(err.Error(), "9") {
 			return fmt.Errorf("the error %q does not contain the exit code 9", err)

@@ -1,6 +1,5 @@
-// Package hops provides what the checks for transports need: SSH servers on the
-// loopback interface as jump hosts, and a TransportHost that knows their keys,
-// signs logins and records what the transport reports.
+// Package hops provides the fixtures for the transport checks: SSH servers on the loopback interface as jump
+// hosts, and a TransportHost that knows their keys, signs logins and records what the transport reports.
 //
 // The package must not know which transport is tested, nor any other part of fleet.
 package hops
@@ -117,8 +116,7 @@ func (h *Host) Hops() []sdk.Hop {
 	return out
 }
 
-// Refuse makes VerifyHostKey refuse the key of a jump host. "" accepts all keys
-// again.
+// Refuse makes VerifyHostKey refuse the key of a jump host. Pass "" to accept all keys again.
 func (h *Host) Refuse(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -210,7 +208,7 @@ func (h *Host) VerifyHostKey(_ context.Context, id string, key []byte, _ string)
 	return nil
 }
 
-// AgentSocket returns the path of the socket of an ssh-agent that signs for every jump host.
+// AgentSocket returns the socket path of an ssh-agent whose key every jump host accepts.
 func (h *Host) AgentSocket(_ context.Context, id string) (string, error) {
 	if h.find(id) == nil {
 		return "", fmt.Errorf("%w: no hop %q", sdk.ErrInvalid, id)
@@ -231,7 +229,7 @@ func (h *Host) Lost(_ context.Context, id, _ string) {
 	h.change(func() { h.lost = id })
 }
 
-// h.sign serves the ssh-agent until its listener closes.
+// sign serves the ssh-agent until its listener closes.
 func (h *Host) sign() {
 	for {
 		c, err := h.agent.Accept()
@@ -286,7 +284,7 @@ func (o *hop) drop() {
 	}
 }
 
-// o.keep records a connection, so that Close and Drop can close it.
+// keep records a connection, so that Close and Drop can close it.
 func (o *hop) keep(c net.Conn) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
