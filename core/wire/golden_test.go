@@ -27,6 +27,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"probed":            wire.Probed{Schema: wire.SchemaProbed},
 		"machine":           wire.Machine{Schema: wire.SchemaMachine},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},
+		"notification":      wire.Notification{Schema: wire.SchemaNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},
 		"resolved":          wire.Resolved{Schema: wire.SchemaResolved},
 		"order":             wire.OrderRecord{Schema: wire.SchemaOrder},
