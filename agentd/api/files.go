@@ -165,7 +165,7 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 		if err != nil || n < from {
 			return 0, 0, false, bad
 		}
-		to = min(size, n+1)
+		to = min(size-1, n) + 1
 	}
 	return from, max(from, to), true, nil
 }

@@ -241,7 +241,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.`
 			}
 			o := restore.Options{Dir: dir, Backup: c.Arg(0), Audit: c.String("replay-audit"), Accept: c.Bool("accept-lost-deletions"), Now: time.Now}
 			if (o.Audit == "") != o.Accept {
-				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions, not both").
+				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not record later deletions and locks; see planed help restore")
 			}
 			if _, err := datadir.Open(dir); err != nil {

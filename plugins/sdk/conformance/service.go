@@ -90,8 +90,8 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 	s.check("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
 		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
 			spec := moved(env.Spec, path.Join("/srv", a))
-			if r, err := m.Render(ctx, env.Facts, spec); err == nil {
-				return fmt.Errorf("%q gave %q", a, r.Files[0].Content)
+			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
+				return fmt.Errorf("the path %q was accepted", a)
 			}
 		}
 		for _, name := range []string{"", "../x", "a/b", "a b", "a\nb"} {
