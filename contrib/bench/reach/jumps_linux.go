@@ -42,5 +42,5 @@ func jumps(ctx context.Context, b *bench) error {
 		b.line("fleet trust, two jumps (connects and compares keys)", "fleet", "trust", "box", "-F", file),
 		b.line("fleet --no-mux exec true, two jumps", "fleet", "--no-mux", "exec", "box", "--", "true"),
 		b.line("ssh true, direct", "ssh", "-F", file, "first", "true"),
-		b.line("fleet trust, direct", "fleet", "trust", "first", "-F", file))
+		b.line("fleet trust, direct (no login)", "fleet", "trust", "first", "-F", file))
 }
