@@ -34,7 +34,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 func TestOverviewFitsInTenLines(t *testing.T) {
 	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: idWeb}}
 	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
-		Orders: 1, FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
+		FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
 	if len(rows) != 8 { // one line comes before the rows, and one after
 		t.Error(rows)
 	}

@@ -139,7 +139,7 @@ func concerns(doc wire.Overview) (rows [][]string) {
 		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
 	}
 	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
-	add(doc.FailedOrders > 0, fmt.Sprintf("%d of the last %s failed", doc.FailedOrders, many(doc.Orders, "order", "orders")), "fleet order ls --since 1d")
+	add(doc.FailedOrders > 0, many(doc.FailedOrders, "order", "orders")+" failed within a day", "fleet order ls")
 	for _, r := range []struct{ kind, verb string }{{wire.MaterialGate, "gate"}, {wire.MaterialURL, "url"}, {wire.MaterialTrust, "ca"}} {
 		if n := doc.Stragglers[r.kind]; n > 0 {
 			add(true, "a rotation waits for "+many(n, "machine", "machines"), "fleet rotate "+r.verb+" --status")

@@ -103,9 +103,7 @@ type Overview struct {
 	Blocked []MachinePlace `json:"blocked,omitempty"`
 	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
 	Never   []MachinePlace `json:"never,omitempty"`
-	// Orders is the number of orders from the last 24 hours that the caller can see, capped at MaxPage.
-	// FailedOrders is how many of those ended unsuccessfully, not counting cancelled ones.
-	Orders       int `json:"orders"`
+	// FailedOrders counts the orders that failed in the last 24 hours and are visible to the caller, up to MaxPage.
 	FailedOrders int `json:"failed_orders"`
 	// Stragglers maps each kind of material to the number of machines that its rotation is waiting for.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`

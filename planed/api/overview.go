@@ -38,13 +38,8 @@ func (a *API) addMachines(c *call, doc *wire.Overview) error {
 
 func (a *API) addOrders(c *call, doc *wire.Overview) error {
 	now := a.Now()
-	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Since: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
-	doc.Orders = len(orders)
-	for _, o := range orders {
-		if o.Failed(now) {
-			doc.FailedOrders++
-		}
-	}
+	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Failed: true, EndedSince: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
+	doc.FailedOrders = len(orders)
 	return err
 }
 

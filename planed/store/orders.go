@@ -12,15 +12,16 @@ import (
 
 // OrderFilter selects orders. Fields with zero values are ignored.
 type OrderFilter struct {
-	Machine   string
-	ID        string
-	State     string // evaluated as of OrderFilter.Now
-	Failed    bool   // see order.Order.Failed
-	Submitter string
-	Since     time.Time
-	Before    uint64 // only orders with a lower number
-	Limit     int    // the maximum number of orders; it must be set
-	Now       time.Time
+	Machine    string
+	ID         string
+	State      string    // evaluated as of OrderFilter.Now
+	Failed     bool      // see order.Order.Failed
+	EndedSince time.Time // only orders that have ended or expired since this time
+	Submitter  string
+	Since      time.Time
+	Before     uint64 // only orders with a lower number
+	Limit      int    // the maximum number of orders; it must be set
+	Now        time.Time
 }
 
 // MachineRequest identifies the machine that sends an order request or uploads a log.

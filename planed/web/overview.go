@@ -66,16 +66,12 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Stragglers, err = p.stragglers(ctx); err != nil {
 		return nil, err
 	}
-	if out.Failed, _, err = p.findOrders(ctx, store.OrderFilter{Failed: true, Since: p.Now().Add(-failedWithin), Limit: cardRows}, v); err != nil {
+	if out.Failed, _, err = p.findOrders(ctx, store.OrderFilter{Failed: true, EndedSince: p.Now().Add(-24 * time.Hour), Limit: cardRows}, v); err != nil {
 		return nil, err
 	}
 	out.Groups, err = p.groups(ctx, census, out.By)
 	return out, err
 }
-
-// failedWithin is how far back the overview looks for failed orders. It is a day more than the default expiry,
-// so that the page shows expired orders too.
-const failedWithin = 8 * 24 * time.Hour
 
 func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ error) {
 	counts := map[string]int{"silent": n.Silent, "blocked": n.Blocked, "clone": n.Clones, "never": n.Never}

@@ -160,3 +160,18 @@ func TestApprovalChecksNameAndLabels(t *testing.T) {
 	approve("web", "env=prod, site=a").shows(t, 200, "Another machine also has the name web")
 	b.do("GET", "/machines?labels=site%3Da", nil).shows(t, 200, "web never", "env=prod site=a")
 }
+
+func TestFailedOrderNeedsAttentionForOneDayAfterItsEnd(t *testing.T) {
+	const day = 24 * time.Hour
+	s := newSite(t)
+	now := s.clock.Now()
+	id := s.admit("laptop", "")
+	for name, expires := range map[string]time.Duration{"old": -2 * day, "recent": -time.Hour, "waiting": day} {
+		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: id, ID: name, ExpiresAt: wire.Time{Time: now.Add(expires)}, Sealed: []byte("text")},
+			s.by["dana"], now.Add(-20*day))
+		must(t, err)
+	}
+	b := s.browser()
+	b.signIn("dana")
+	b.do("GET", "/", nil).shows(t, 200, "Failed orders recent on laptop expired Machines")
+}

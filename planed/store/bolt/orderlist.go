@@ -2,6 +2,7 @@ package bolt
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -24,7 +25,8 @@ const orderScan = 4096
 func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
 	match := func(o *order.Order) bool {
 		return o.Sees(by) && (f.Machine == "" || o.Machine == f.Machine) && (f.ID == "" || o.ID == f.ID) &&
-			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter) && (!f.Failed || o.Failed(f.Now))
+			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter) && (!f.Failed || o.Failed(f.Now)) &&
+			(f.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(f.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(f.EndedSince))
 	}
 	if f.Machine != "" && f.ID != "" {
 		err = s.db.View(func(t *bbolt.Tx) error {
@@ -71,7 +73,8 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 				// Decoding all orders would take too long. Skip those whose JSON does not contain
 				// the values of the filter.
 				next = binary.BigEndian.Uint64(k)
-				if !bytes.Contains(v, []byte(f.Machine)) || !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) {
+				if !bytes.Contains(v, []byte(f.Machine)) || !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
+					f.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
 					continue
 				}
 				o, err := decodeOrder(k, v)
