@@ -86,6 +86,10 @@ func listen(address string) (net.Listener, error) {
 	if len(address) > maxSocketPath {
 		return nil, syscall.ENAMETOOLONG
 	}
+	// Other accounts could replace the socket in such a directory.
+	if dir, err := os.Stat(filepath.Dir(address)); err == nil && dir.Mode()&0o002 != 0 && dir.Mode()&fs.ModeSticky == 0 {
+		return nil, errors.New("everybody can write to its directory, which lacks the sticky bit")
+	}
 	if st, err := os.Lstat(address); err == nil {
 		if st.Mode().Type() != fs.ModeSocket {
 			return nil, syscall.EEXIST

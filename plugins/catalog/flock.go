@@ -11,9 +11,6 @@ import (
 // the lock, flock waits for up to `patience`. The kernel releases the lock if the process dies.
 func flock(path string, patience time.Duration) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
-	if errors.Is(err, syscall.EISDIR) {
-		f, err = os.Open(path)
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,9 @@ if ! getent passwd fleet >/dev/null; then
   getent group fleet >/dev/null || groupadd --system fleet
   # postremove.sh recognizes the account by this comment.
   useradd --system --gid fleet --comment 'fleet-plane package' --home-dir /var/lib/fleet --shell /usr/sbin/nologin fleet
+elif [ "$(getent passwd fleet | cut -d: -f6)" != /var/lib/fleet ]; then
+  echo "WARNING: an account named fleet already exists for another purpose. It would be able to read the plane's keys.
+  Before you create the plane, set another User= with systemctl edit planed, and give /var/lib/fleet to that account." >&2
 fi
 for dir in /var/lib/fleet /var/log/fleet; do
   [ -e $dir ] || install -d -o fleet -g "$(id -g fleet)" -m 700 $dir
