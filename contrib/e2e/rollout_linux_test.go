@@ -98,6 +98,7 @@ func (w *world) checkRsh() {
 	w.shell(`V=2 fleet rsh -o SendEnv=V web1 'echo $V'`, "2\n")
 	w.fails(2, `runs as the account "dana"`, "rsh", "root@web1", "true")
 	w.fails(2, `runs as the account "dana"`, "rsh", "-o", `User="root"`, "web1", "true")
+	w.fails(255, "exact name", "rsh", w.show("web1").ID[:20], "true")
 	w.fails(255, "no machine", "rsh", "nowhere", "true")
 	w.shell(`export GIT_SSH_COMMAND='fleet rsh'
 fleet rsh web1 git init -q --bare -b main "'my app'"

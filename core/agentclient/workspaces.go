@@ -2,6 +2,7 @@ package agentclient
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"time"
@@ -15,14 +16,24 @@ const scriptTimeout = 26 * time.Hour
 
 // Workspaces lists the workspaces.
 func (c *Client) Workspaces(ctx context.Context) (*wire.Workspaces, error) {
-	var out wire.Workspaces
-	return &out, c.call(ctx, http.MethodGet, wire.PathWorkspaces, nil, &out)
+	return c.workspaces(ctx, "")
 }
 
 // MeasuredWorkspaces is like Workspaces, but also asks for their usage. That can take ten seconds.
 func (c *Client) MeasuredWorkspaces(ctx context.Context) (*wire.Workspaces, error) {
+	return c.workspaces(ctx, "?usage=1")
+}
+
+// workspaces checks the names, because scripts pass them to other commands.
+func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces, error) {
 	var out wire.Workspaces
-	return &out, c.call(ctx, http.MethodGet, wire.PathWorkspaces+"?usage=1", nil, &out)
+	err := c.call(ctx, http.MethodGet, wire.PathWorkspaces+query, nil, &out)
+	for _, w := range out.Workspaces {
+		if wire.CheckWorkspaceName(w.Name) != nil {
+			return nil, fmt.Errorf("the machine lists a workspace with the invalid name %.64q", w.Name)
+		}
+	}
+	return &out, err
 }
 
 // Workspace describes one workspace.

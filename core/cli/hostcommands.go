@@ -90,7 +90,7 @@ func trustCommand() *command.Command {
 with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
 log in to HOST.
 
-Here and in install, test and ssh-config, HOST can be the name of a linked machine, unless
+Here and in test and ssh-config, HOST can be the name of a linked machine, unless
 your SSH configuration has a host of that name. ssh://NAME never means a machine.
 
 A pin belongs to a host, its port, and the jump hosts on the way to it. fleet first

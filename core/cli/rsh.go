@@ -53,6 +53,9 @@ The link of the machine decides how fleet connects. fleet therefore ignores the 
 			if err != nil {
 				return err
 			}
+			if word != m.Name && word != m.ID { // rsync --delete for a deleted web1 must not reach web10
+				return fault.New(fault.NotFound, wire.CodeNotFound, "no machine has the exact name %q", word).WithHint("did you mean %s?", m.Label())
+			}
 			for _, user := range users {
 				if m.Link != nil && user != m.Link.Account {
 					return fault.Usagef("%s runs as the account %q, not %q", m.Label(), m.Link.Account, user).
