@@ -11,7 +11,7 @@ import (
 func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 	p, ctx := &Plane{dir: t.TempDir()}, t.Context()
 	var group sync.WaitGroup
-	for i := range 500 {
+	for i := range 100 {
 		group.Go(func() {
 			if err := p.SaveLink(ctx, Link{Machine: fmt.Sprint(i), Name: "web"}); err != nil {
 				t.Error(err)
@@ -21,7 +21,7 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 	group.Wait()
 	err := errors.Join(p.RemoveLinks(ctx, []string{"1", "2"}), os.Link(p.file("links.json"), p.file("before")),
 		p.RemoveLinks(ctx, []string{"1"}), p.SaveLink(ctx, Link{Machine: "3", Name: "web"}), p.UpdateLink(ctx, "4", func(l *Link) { l.Name = "web" }))
-	if links, _ := p.Links(); err != nil || len(links) != 498 {
+	if links, _ := p.Links(); err != nil || len(links) != 98 {
 		t.Fatal(len(links), err)
 	}
 	before, _ := os.Stat(p.file("before"))

@@ -30,6 +30,7 @@ const lot = 10_000
 type bench struct {
 	bin, dir, data     string
 	machines, planePID int
+	short              bool
 }
 
 func main() {
@@ -37,6 +38,7 @@ func main() {
 	flag.StringVar(&b.bin, "bin", "bin", "directory of the programs")
 	flag.IntVar(&b.machines, "machines", 2*lot, "number of machines: a multiple of 10000, at least 20000")
 	keep := flag.String("keep", "", "keep the generated store in this directory, and use a copy of it in later runs")
+	flag.BoolVar(&b.short, "short", false, "skip the commands that read the whole store")
 	flag.Parse()
 	if b.machines < 2*lot || b.machines%lot != 0 {
 		log.Fatal("-machines must be a multiple of 10000, at least 20000")
@@ -65,7 +67,7 @@ func (b *bench) run(keep string) (err error) {
 		return err
 	}
 	fmt.Printf("%d machines\n", b.machines)
-	if err := b.serve(addr, plane); err != nil {
+	if err := b.serve(addr, plane); err != nil || b.short {
 		return err
 	}
 	return b.measure("planed check, with the plane stopped", 1, anyLines, "planed", "check", "--data", b.data)

@@ -41,6 +41,9 @@ func (b *bench) commands() error {
 		{"ls --sort load", 1, b.machines + 1},
 		{"audit --json", 1, anyLines},
 	} {
+		if b.short && c.rounds == 1 {
+			continue
+		}
 		if err := b.measure("fleet "+c.args, c.rounds, c.lines, "fleet", strings.Fields(c.args)...); err != nil {
 			return err
 		}

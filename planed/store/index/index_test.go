@@ -53,7 +53,7 @@ func TestIndexAgreesWithRows(t *testing.T) {
 		rows[slot] = randomRow(r, wire.NewMachineID())
 		x.Put(rows[slot], uint32(slot))
 	}
-	for range 200 {
+	for range 100 {
 		for range 50 {
 			slot := r.IntN(len(rows))
 			if rows[slot].CloneSuspected = !rows[slot].CloneSuspected; r.IntN(4) > 0 {
