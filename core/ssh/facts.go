@@ -30,14 +30,15 @@ type Facts struct {
 	XDGDataHome string
 	Runtime     string // $XDG_RUNTIME_DIR, or ""
 	RunUser     bool   // /run/user/UID exists and belongs to the account
-	MachineID   string // from /etc/machine-id, or the platform's UUID; "" if unknown
+	MachineID   string // see place.Facts; "" if unknown
 	Sudo        bool   // sudo works without a password; only set with AskSudo
 	Tools       map[string]bool
 	GitVer      string
 	NoHome      bool // the home directory does not exist
-	// Base is DataHome or, if that is missing, its nearest existing ancestor. The next four fields describe
-	// the file system that contains Base.
+	// Base is DataHome/fleet-agent or, if that is missing, its nearest existing ancestor. The next five
+	// fields describe Base and its file system.
 	Base     string
+	Foreign  bool  // Base belongs to another account
 	NoExec   bool  // programs in Base cannot run
 	ReadOnly bool  // the account cannot write to Base
 	FreeKiB  int64 // -1 if unknown
@@ -72,7 +73,9 @@ say shell "$SHELL"
 say datahome "$XDG_DATA_HOME"
 say runtime "$XDG_RUNTIME_DIR"
 [ -d "/run/user/$u" ] && [ -O "/run/user/$u" ] && say runuser yes
-if [ -r /etc/machine-id ]; then read -r m < /etc/machine-id; say machineid "$m"
+m=
+for f in /etc/machine-id /var/lib/dbus/machine-id; do [ -n "$m" ] || [ ! -r $f ] || read -r m < $f; done
+if [ -n "$m" ]; then say machineid "$m"
 elif has ioreg; then say machineid "$(ioreg -rd1 -c IOPlatformExpertDevice 2>/dev/null | sed -n 's/.*IOPlatformUUID" = "\(.*\)"/\1/p')"
 fi
 if [ -r /proc/1/comm ]; then read -r m < /proc/1/comm; say init "$m"; else say init "$(ps -o comm= -p 1 2>/dev/null)"; fi
@@ -84,6 +87,8 @@ fi
 for t in tar gzip sha256sum shasum openssl crontab git sudo systemctl setsid; do has $t && say tool.$t yes; done
 [ -d "$h" ] || say nohome yes
 case $XDG_DATA_HOME in /*) d=$XDG_DATA_HOME;; *) d=$h/.local/share;; esac
+d=$d/fleet-agent root=
+for ask in "$@"; do case $ask in /*) d=$ask root=yes;; esac; done
 while [ ! -d "$d" ] && [ -n "$d" ]; do d=${d%/*}; done
 d=${d:-/}
 say base "$d"
@@ -92,7 +97,8 @@ m=${df##*% }
 say df "$df"
 df=$(df -Pi "$d" 2>/dev/null)
 say inodes "$df"
-[ -w "$d" ] || say readonly yes
+[ -n "$root" ] || [ -w "$d" ] || say readonly yes
+[ -O "$d" ] || say foreign yes
 if [ -r /proc/mounts ]; then
   o= e=
   while :; do
@@ -101,6 +107,7 @@ if [ -r /proc/mounts ]; then
   m=$e$m
   while read -r _ at _ with _; do [ "$at" = "$m" ] && o=$with; done < /proc/mounts
   case ,$o, in *,noexec,*) say noexec yes;; esac
+  case ,$o, in *,ro,*) say readonly yes;; esac
 fi
 for ask in "$@"; do
   case $ask in
@@ -118,6 +125,10 @@ const (
 	AskSudo Ask = "sudo" // checks whether sudo works without a password; the host logs the attempt
 	AskGit  Ask = "git"  // asks for the version of git
 )
+
+// AskRootDir makes Facts.Base describe an absolute directory in which root will write. ReadOnly then
+// means that the file system is mounted read-only.
+func AskRootDir(dir string) Ask { return Ask(dir) }
 
 // Facts collects the facts about the host. It only reads, so it can be called before the host key
 // is confirmed.
@@ -194,6 +205,8 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			f.Base = v
 		case "readonly":
 			f.ReadOnly = true
+		case "foreign":
+			f.Foreign = true
 		case "noexec":
 			f.NoExec = true
 		case "sudo":
