@@ -406,12 +406,26 @@ func (e *enrolling) show(a wire.EnrollAnswer) {
 // checkService returns an error if no service manager can run the agent. It uses the plugins from this
 // program's own version, `id`, because the installed plugins may be too old to support the check.
 func (e *enrolling) checkService(ctx context.Context, id string) error {
-	_, said, err := e.register(ctx, filepath.Join(place.VersionsDir, id), "--check")
+	out, said, err := e.register(ctx, filepath.Join(place.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {
+		e.fitRuntime(out)
 		return ctx.Err()
 	}
 	why, hint, _ := strings.Cut(said, "\n")
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
+}
+
+// fitRuntime moves the runtime directory of a new service out of /run/user, unless systemd will start the
+// agent. `checked` is the output of the check.
+func (e *enrolling) fitRuntime(checked []byte) {
+	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
+	if err == nil || e.String("runtime") != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
+		return
+	}
+	var chosen wire.Registered
+	if json.Unmarshal(checked, &chosen) == nil && chosen.Manager != "systemd" {
+		e.dirs = e.dirs.WithoutLogin(e.account.UID)
+	}
 }
 
 // register runs the service manager plugins of a version. It returns their standard output and

@@ -27,19 +27,29 @@ func thisHost() place.Host {
 func survey(data string) (place.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().Digest)
-	if exists(filepath.Join(computed, place.InstallationFile)) {
+	if claimed(computed) {
 		return place.Survey{{Data: computed}}, nil
 	}
 	if !exists(parent) {
 		return nil, nil
 	}
+	return runSurvey(place.SurveyScript, computed)
+}
+
+// claimed reports whether `data` holds an installation, and no other host has run its agent last.
+func claimed(data string) bool {
+	last, err := os.ReadFile(filepath.Join(data, place.HostFile))
+	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, place.InstallationFile))
+}
+
+func runSurvey(script string, args ...string) (place.Survey, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", place.SurveyScript, "sh", computed)
+	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", script, "sh"}, args...)...)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("cannot examine the installations in %s: %w", parent, err)
+		return nil, fmt.Errorf("cannot examine the installations of the account: %w", err)
 	}
 	return place.ParseSurvey(string(out)), nil
 }
@@ -49,13 +59,14 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// Resolve is like place.Resolve, but still finds this host's installation after the OS machine ID has changed.
+// Resolve is like place.Resolve, but still finds this host's installation after the OS machine ID or
+// XDG_DATA_HOME has changed.
 func Resolve(f place.Facts) (place.Dirs, error) {
 	d, err := place.Resolve(f)
-	if err != nil || f.Scope != place.User {
+	if err != nil || f.Scope != place.User || exists(filepath.Join(d.Data, place.InstallationFile)) {
 		return d, err
 	}
-	s, err := survey(d.Data)
+	s, err := runSurvey(place.HomeSurveyScript, f.Home, d.Data)
 	if err != nil {
 		return d, err
 	}
@@ -65,11 +76,11 @@ func Resolve(f place.Facts) (place.Dirs, error) {
 
 // Foreign reports whether the installation in `data` belongs to another host with the same home directory.
 func Foreign(data string) (bool, error) {
-	if !place.PerHost(data) || filepath.Base(data) == thisHost().Digest || !exists(filepath.Join(data, place.InstallationFile)) {
+	if !place.PerHost(data) || !exists(filepath.Join(data, place.InstallationFile)) {
 		return false, nil
 	}
 	s, err := survey(data)
-	return err == nil && s.Runs(thisHost()) != data, err
+	return err == nil && (s.Runs(thisHost()) != data || s.Rival(thisHost(), data) != ""), err
 }
 
 // Claim records that the installation in `data` belongs to this host.

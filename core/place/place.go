@@ -125,6 +125,15 @@ func Resolve(f Facts) (Dirs, error) {
 	if f.Data != "" {
 		d.Data = f.Data
 	}
+	return userDirs(d, f), nil
+}
+
+// WithoutLogin returns the directories for a user-scope agent that systemd's user manager does not
+// start. Such an agent cannot use /run/user/UID, which disappears when the user manager ends.
+func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
+
+// userDirs adds the runtime directory to a user-scope data directory.
+func userDirs(d Dirs, f Facts) Dirs {
 	sum := sha256.Sum256([]byte(d.Data))
 	short := hex.EncodeToString(sum[:4])
 	switch {
@@ -135,7 +144,7 @@ func Resolve(f Facts) (Dirs, error) {
 	default:
 		d.Runtime = fmt.Sprintf("%s%d-%s", SharedRuntime, f.UID, short)
 	}
-	return d, nil
+	return d
 }
 
 // MachineDigest hashes the trimmed machine ID with SHA-256 and returns the first 16 hexadecimal digits.

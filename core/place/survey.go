@@ -40,17 +40,17 @@ func PerHost(data string) bool {
 }
 
 // SurveyScript lists installations without changing anything. $1 is the data directory that Resolve
-// computes. If $1 holds an installation, the script lists only that one. Otherwise it lists those in
-// sibling directories and in the remaining arguments. It prints four fields for each, and ends every
+// computes. The script lists the installations in its arguments and, unless $1 holds one, those in
+// the siblings of $1. It prints four fields for each, and ends every
 // field with a zero byte: the directory, the two words of HostFile, and the observations. /proc/locks
 // lists only the processes of this host.
 const SurveyScript = `
-if [ -e "$1/installation" ]; then set -- "$1"; found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
+if [ -e "$1/installation" ]; then found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
 for d; do
   [ -e "$d/installation" ] || continue
   id= name= seen=
-  if [ -z "$found" ]; then
-    [ ! -r "$d/host" ] || read -r id name < "$d/host"
+  [ ! -r "$d/host" ] || read -r id name < "$d/host"
+  if [ -z "$found" ] || [ "${name:-$(uname -n)}" != "$(uname -n)" ]; then
     [ ! -e "$d/shared" ] || seen=shared
     case $(stat -f -c %T "$d" 2>/dev/null) in nfs*|*afs|cifs|smb*|lustre|gpfs|ceph|gfs*|ocfs2|fhgfs|panfs) seen=network;; esac
     if [ -r "$d/lock" ] && [ -r /proc/locks ]; then
@@ -63,6 +63,22 @@ for d; do
   fi
   printf '%s\000' "$d" "$id" "$name" "$seen"
 done`
+
+// UnitData defines the shell function unit_data, which prints the data directory that the systemd unit
+// in the file $1 names.
+const UnitData = `
+unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + LatchFile + `$|\1|p' "$1"; }
+`
+
+// HomeSurveyScript is SurveyScript with the home as an additional first argument. It also finds an
+// installation that was made with another XDG_DATA_HOME, in the default place or through its unit.
+const HomeSurveyScript = UnitData + `
+home=$1
+shift
+[ -e "$1/installation" ] || for d in "$home"/.local/share/fleet-agent/* "$home"/.config/systemd/user/fleet-agent*.service; do
+  case $d in *.service) d=$(unit_data "$d");; esac
+  [ ! -O "$d/installation" ] || [ "${d%/*}" -ef "${1%/*}" ] || set -- "$@" "$d"
+done` + SurveyScript
 
 // Candidate is one installation in a home.
 type Candidate struct {
@@ -125,4 +141,21 @@ func (s Survey) Runs(h Host) string {
 		return s[0].Data
 	}
 	return s.Own(h)
+}
+
+// Rival returns the name of another host whose agent runs in the directory data, or "". Own alone
+// cannot tell two hosts with the same machine ID apart. A lock under the name of h is no evidence,
+// because a file server can keep a lock after a crash of h.
+func (s Survey) Rival(h Host, data string) string {
+	for _, c := range s {
+		if c.Data == data && c.Elsewhere && c.Last.Name != h.Name {
+			return c.Last.Name
+		}
+	}
+	return ""
+}
+
+// Has reports whether the directory data holds an installation.
+func (s Survey) Has(data string) bool {
+	return slices.ContainsFunc(s, func(c Candidate) bool { return c.Data == data })
 }

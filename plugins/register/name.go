@@ -20,6 +20,9 @@ import (
 // creates its installation ID before it looks for others, so at most one of two concurrent installs
 // is the first.
 
+// Systemd is the name of the plugin for systemd.
+const Systemd = "systemd"
+
 func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
 
 // RecordedName returns the name under which the service of the installation in data is registered.
@@ -31,8 +34,14 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 	return serviceName
 }
 
-// othersScript prints the names of the installations beside the one in $1.
-const othersScript = `for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
+// othersScript prints the names of the installations beside the one in $1. It exits with unitTaken if
+// the first unit in the home $2 belongs to an installation below another XDG_DATA_HOME.
+const othersScript = place.UnitData + `
+d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
+[ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
+for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "${d##*/}"; done`
+
+const unitTaken = 90
 
 // SettleName sets Spec.Name to a name that no other installation uses. Call it before the service
 // files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
@@ -41,9 +50,17 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if s.Spec.Name = RecordedName(data, rec); s.Spec.Name != serviceName || !place.PerHost(data) {
 		return nil
 	}
-	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data}})
+	facts, err := h.Facts(ctx)
+	if err != nil {
+		return err
+	}
+	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data, facts.Home}})
 	if err != nil {
 		return fmt.Errorf("cannot look for other installations in the home: %w", err)
+	}
+	if others.Exit == unitTaken && s.Manager.Description().Name == Systemd {
+		s.Spec.Name = hostServiceName(data)
+		return nil
 	}
 	if others.Exit == 0 && len(others.Stdout) == 0 {
 		return nil

@@ -43,6 +43,9 @@ func record(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.Rend
 		StayWhenStopped: !found.LatchAware, Needs: needs}
 }
 
+// ErrDamagedRecord is the error of ReadRecord for a file that it cannot parse.
+var ErrDamagedRecord = errors.New("the service record is damaged")
+
 // ReadRecord reads the service record in a data directory. It returns nil if there is
 // none.
 func ReadRecord(ctx context.Context, h sdk.Host, dataDir string) (*wire.ServiceRecord, error) {
@@ -56,7 +59,7 @@ func ReadRecord(ctx context.Context, h sdk.Host, dataDir string) (*wire.ServiceR
 	}
 	var rec wire.ServiceRecord
 	if err := json.Unmarshal(b, &rec); err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w", file, err)
+		return nil, fmt.Errorf("cannot read %s: %w: %w", file, ErrDamagedRecord, err)
 	}
 	return &rec, nil
 }
