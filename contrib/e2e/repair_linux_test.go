@@ -30,6 +30,7 @@ func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
 	} {
 		t.Log("the disk is", disk.name)
 		w.sh(h, "root", "cd /home/dana; "+disk.damage)
+		w.must("fleet", "signers", "ls", "box")
 		w.must("fleet", "drain", "box")
 		w.fails(255, "draining", "exec", "box", "--", "true")
 		w.must("fleet", "undrain", "box")

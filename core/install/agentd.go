@@ -19,8 +19,10 @@ func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...st
 	if err != nil {
 		return nil, err
 	}
-	r, err := e.existing(ctx, l, flags, &wire.Install{})
-	if err != nil {
+	// The subcommands ls and show only read, so they work on a disk that has no room for the lock.
+	reads := len(args) > 1 && (args[1] == "ls" || args[1] == "show")
+	r := &run{Env: e, o: Options{Host: l.Host, SSH: flags, Manager: "auto"}, doc: &wire.Install{}, link: l, reads: reads}
+	if err := r.existing(ctx); err != nil {
 		return nil, err
 	}
 	defer r.close()

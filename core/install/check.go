@@ -11,17 +11,19 @@ import (
 
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/sdk"
 )
 
 // Agent has the calls to agentd that an install needs.
 type Agent interface {
 	Identity(ctx context.Context) (wire.Identity, error)
 	Status(ctx context.Context) (wire.AgentStatus, error)
+	// Probe runs the probes, and returns the status afterwards.
+	Probe(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error
 	// Update makes agentd restart as another version. id is the content hash of that version. The
 	// version becomes current after the plane has answered a check. The error has CodeNotFound if
@@ -55,7 +57,45 @@ func (r *run) firstCheck(ctx context.Context) (bool, string, error) {
 	if r.former != "" {
 		r.prune(ctx)
 	}
-	return false, "generation " + fmt.Sprint(id.Generation), nil
+	return false, "generation " + fmt.Sprint(id.Generation) + r.blockersBeforeLogout(ctx), nil
+}
+
+// probeTimeout limits the wait for the agent's probes.
+const probeTimeout = 15 * time.Second
+
+// blockersBeforeLogout returns a note with the blockers of an agent that runs in the background of the
+// installer's login. The logout can kill such an agent before it has told the plane why.
+func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
+	if r.record == nil || !slices.Contains(r.record.Needs, sdk.NeedBackground) {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var st *wire.AgentStatus
+	_, err := r.status(ctx, func(a Agent) (err error) {
+		st, err = a.Probe(ctx)
+		return err
+	})
+	if err != nil {
+		r.Notef("cannot ask the agent for its blockers: %v", err)
+		return ""
+	}
+	for _, b := range st.Blockers {
+		if b.Severity != wire.SeverityWarn {
+			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, fault.SuggestedBy("the machine", b.Remedy)), "; ")
+		}
+	}
+	return note
+}
+
+// missesCredential reports whether agentd runs without the credential that is on its disk. A person
+// can have repaired the file since agentd read it.
+func (r *run) missesCredential(ctx context.Context) bool {
+	if !r.found.credential || !r.secret.Empty() {
+		return false
+	}
+	st, err := r.status(ctx, nil)
+	return err == nil && (st.Credential == wire.CredentialMissing || st.Credential == wire.CredentialBehind)
 }
 
 // awaitCheck waits for a check that the plane answered after the given time.
@@ -152,13 +192,16 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	if err := r.learnAddress(id); err != nil {
 		return false, "", err
 	}
-	err = r.Links.SaveLink(ctx, operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(),
-		Account: r.facts.User, DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(),
-		Artifact: r.version, Last: "ok", At: wire.TimeTextOf(time.Now()), Audience: id.OrderAudience})
+	detail := row.Name
 	if note := r.o.notApplied(row); note != "" && !r.o.CallerRenames {
-		return false, row.Name + "; " + note, err
+		detail += "; " + note
 	}
-	return false, row.Name, err
+	if was, _, err := r.formerLink(); err == nil && was.Host != "" && was.Host != r.o.Host {
+		detail += fmt.Sprintf("; the link now leads to %s instead of %s", r.o.Host, was.Host)
+	}
+	l := r.newLink(row, r.version)
+	l.Audience = id.OrderAudience
+	return false, detail, r.Links.SaveLink(ctx, l)
 }
 
 // learnAddress records the machine's address for orders on this computer.

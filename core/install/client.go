@@ -28,6 +28,8 @@ func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return *st, nil
 }
 
+func (a agentOf) Probe(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
+
 func (a agentOf) Restart(ctx context.Context, reason string) error {
 	if _, err := a.c.Stop(ctx, reason); err != nil {
 		return err

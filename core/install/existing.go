@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +13,6 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -51,36 +51,54 @@ func (r *run) find(ctx context.Context) error {
 	if r.facts, err = r.conn.Facts(ctx); err != nil {
 		return err
 	}
-	places, _, err := r.places(ctx)
+	places, err := r.places(ctx)
 	if err != nil {
 		return err
 	}
-	if r.scope, err = locate(ctx, r.conn, places, r.link, r.o.Scope); err != nil {
+	if r.scope, err = locate(ctx, r.conn, places.dirs, r.link, r.o.Scope); err != nil {
 		return err
 	}
 	if r.scope == "" {
+		if r.removes {
+			if found, err := r.findOrphan(ctx, places); found || err != nil {
+				return err
+			}
+		}
 		return fault.New(fault.NotFound, "not_installed", "no agent is installed at %s for this account", r.config).
 			WithHint("%s", r.installCommand())
 	}
 	if err := r.askSudo(ctx); err != nil {
 		return err
 	}
-	r.dirs = places[r.scope]
+	if r.dirs, err = places.in(r.scope); err != nil {
+		return err
+	}
 	if err := r.lockAndRead(ctx, r.conn); err != nil {
 		return err
+	}
+	r.settleRuntime()
+	if r.reads {
+		return nil
 	}
 	return r.claim(ctx)
 }
 
-// lockAndRead takes the lock of the installation in r.dirs, and reads the state of the installation.
-func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
+// useHost sets r.remote for r.scope and r.dirs.
+func (r *run) useHost(host ssh.Runner) {
 	r.remote = ssh.NewRemote(host, r.facts)
 	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), r.dirs.Data
 	r.remote.Notice = func(m string) { r.Notice("%s", m) }
-	if err := r.waitForLock(ctx); err != nil {
-		return err
+}
+
+// lockAndRead takes the lock of the installation in r.dirs, and reads the state of the installation.
+func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
+	r.useHost(host)
+	if !r.reads {
+		if err := r.waitForLock(ctx); err != nil {
+			return err
+		}
 	}
-	if r.record, err = register.ReadRecord(ctx, r.remote, r.dirs.Data); err != nil {
+	if r.record, err = r.readRecord(ctx); err != nil {
 		return err
 	}
 	if r.record != nil {
@@ -90,8 +108,15 @@ func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
 }
 
 // installCommand returns the command that installs the agent at the same SSH destination.
-func (r *run) installCommand() string {
-	return ssh.CommandLine(append([]string{"fleet", "install", r.o.Host}, r.o.SSH.Args()...))
+func (r *run) installCommand() string { return r.hostCommand("install") }
+
+func (r *run) uninstallCommand(scope string) string {
+	return r.hostCommand("uninstall", "--scope", scope)
+}
+
+// hostCommand returns a command of fleet that ends with the SSH destination.
+func (r *run) hostCommand(words ...string) string {
+	return ssh.CommandLine(slices.Concat([]string{"fleet"}, words, []string{r.o.Host}, r.o.SSH.Args()))
 }
 
 func (r *run) requireMatch(ctx context.Context, machine string) error {
@@ -150,7 +175,8 @@ func newDoc(l operator.Link) (*wire.Install, sshconfig.Flags, error) {
 	return &wire.Install{Schema: wire.SchemaInstall, Host: l.Host, Steps: []wire.Step{}}, f, err
 }
 
-// Link records which SSH destination reaches a machine, after the three-way match.
+// Link records which SSH destination reaches a machine, after the three-way match. A stopped
+// agent is matched by its files, because `fleet start` needs the link.
 func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags) (operator.Link, error) {
 	doc := &wire.Install{}
 	row, err := e.Plane.Machine(ctx, machine)
@@ -162,13 +188,33 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return operator.Link{}, err
 	}
 	defer r.close()
-	if err := r.requireMatch(ctx, row.ID); err != nil {
+	match := r.requireMatch
+	if r.found.latched {
+		match = r.requireMatchOnDisk
+	}
+	if err := match(ctx, row.ID); err != nil {
 		return operator.Link{}, err
 	}
-	l := operator.Link{Machine: row.ID, Name: row.Name, Host: hostArg, SSHArgs: flags.Args(), Account: r.facts.User,
-		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Artifact: r.found.current, Last: "ok", At: wire.TimeTextOf(time.Now())}
-	if r.record != nil {
-		l.Manager = r.record.Manager
-	}
+	l := r.newLink(row, r.found.current)
 	return l, e.Links.SaveLink(ctx, l)
+}
+
+// newLink returns the link to this installation, whose current version is given.
+func (r *run) newLink(row wire.Machine, version string) operator.Link {
+	return operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(), Account: r.facts.User,
+		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(), Artifact: version,
+		Last: "ok", At: wire.TimeTextOf(time.Now())}
+}
+
+// linkStopped links a stopped machine that has no link, because `fleet start` needs one. The plane has
+// named the machine for the installation ID on this host.
+func (r *run) linkStopped(ctx context.Context) error {
+	if l, _, err := r.formerLink(); l.Host != "" || err != nil {
+		return err
+	}
+	row, err := r.Plane.Machine(ctx, r.admitted.Machine)
+	if err != nil {
+		return err
+	}
+	return r.Links.SaveLink(ctx, r.newLink(row, r.version))
 }

@@ -69,6 +69,8 @@ type EnrollingPlane interface {
 // Env has everything that the package depends on.
 type Env struct {
 	Plane Plane
+	// Whoami asks the plane who is logged in. Only Uninstall needs it.
+	Whoami func(ctx context.Context) (wire.Whoami, error)
 	// Links, PlaneURL and RootsPEM belong to the plane that the person is logged in to.
 	Links    *operator.Plane
 	PlaneURL string
@@ -134,6 +136,7 @@ type Options struct {
 type run struct {
 	*Env
 	removes bool // the run is an uninstall
+	reads   bool // the run changes nothing, so it takes no lock
 
 	o        Options
 	doc      *wire.Install
@@ -157,6 +160,8 @@ type run struct {
 	installation secret.Text
 	admitted     wire.AdmitAnswer
 	secret       secret.Text
+	leaves       string // the URL of the plane from which --replace moves the machine, or ""
+	delivered    bool   // the machine has stored the new credential
 	art          *artifact.Artifact
 	version      string // the version that agentd should run: the one in art, or the former one while sessions run (R4)
 	automatic    bool   // the update was not requested by a person (R4)
@@ -228,7 +233,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			if begun := s.name == "service" || s.name == "first-check"; r.former != "" && begun && fault.Of(err).Exit != fault.Refused {
 				err = r.rollBack(ctx, err)
 			}
-			return r.doc, r.withdraw(ctx, err)
+			return r.doc, r.withdraw(ctx, r.withWayBack(err))
 		}
 	}
 	return r.doc, nil
@@ -280,6 +285,9 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	r.admitted = a
+	if was.proven && was.plane != r.PlaneURL {
+		r.leaves = was.plane
+	}
 	if a.Status != wire.AdmitLiving {
 		r.secret = fresh
 		return false, a.Machine, nil
@@ -287,7 +295,11 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 	if !r.found.credential {
 		return false, "", r.credentialLost()
 	}
-	return true, a.Machine + " (already admitted)", nil
+	if r.found.exposed {
+		return false, "", fault.New(fault.Refused, "credential_exposed", "the agent refuses %s/credential, because its mode gives other accounts access", r.dirs.Data).
+			WithHint("run this on the machine, and install again: %s", ssh.CommandLine([]string{"chmod", "-R", "go-rwx", r.dirs.Data}))
+	}
+	return true, a.Machine + " (already admitted)", r.refuseClone(ctx)
 }
 
 // credentialLost returns the error for a machine whose credential has worked but is
@@ -324,6 +336,7 @@ func (r *run) credential(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)
 	}
+	r.delivered = true
 	return false, note, nil
 }
 

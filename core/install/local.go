@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"strings"
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
@@ -65,6 +64,13 @@ func (r *run) existingHere(ctx context.Context) (err error) {
 	var here ssh.Local
 	if r.facts, err = here.Facts(ctx); err != nil {
 		return err
+	}
+	all, err := survey(ctx, here, r.facts.Home, r.dirs.Data)
+	if err != nil {
+		return err
+	}
+	if rival := all.Rival(hostOf(r.facts), r.dirs.Data); rival != "" {
+		return errRival(rival, r.dirs.Data)
 	}
 	record, err := register.ReadRecord(ctx, ssh.NewRemote(here, r.facts), r.dirs.Data)
 	if err != nil {
@@ -174,12 +180,8 @@ func (r *run) mayUninstall(ctx context.Context, acceptLostWork bool) (err error)
 // removeOwnFiles is like removeFiles, but keeps a directory that a person chose with --data or
 // --runtime. Such a directory can contain other files.
 func (r *run) removeOwnFiles(ctx context.Context) (bool, string, error) {
-	inOwnParent := func(dir string) bool { return path.Base(path.Dir(dir)) == "fleet-agent" }
-	if !inOwnParent(r.dirs.Data) {
+	if path.Base(path.Dir(r.dirs.Data)) != "fleet-agent" {
 		return true, r.dirs.Data + " stays, because a person chose this directory; remove it yourself", nil
-	}
-	if !inOwnParent(r.dirs.Runtime) && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
-		r.dirs.Runtime = r.dirs.Data
 	}
 	return r.removeFiles(ctx)
 }

@@ -41,11 +41,24 @@ true`
 // account has no installation. If l.Machine is "", locate returns the scope of the account's only
 // installation. If scope is set, only an installation in that scope counts.
 func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
-	b, err := c.RunOK(ctx, ssh.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
+	all, err := listInstalled(ctx, c, places)
 	if err != nil {
 		return "", err
 	}
-	return choose(slices.DeleteFunc(parseInstalled(string(b)), func(in installed) bool { return scope != "" && in.scope != scope }), l)
+	return choose(slices.DeleteFunc(all, func(in installed) bool { return scope != "" && in.scope != scope }), l)
+}
+
+func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs) ([]installed, error) {
+	b, err := c.RunOK(ctx, ssh.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
+	return parseInstalled(string(b)), err
+}
+
+// preferAdmitted leaves out the remains of a failed install if another installation has a credential.
+func preferAdmitted(all []installed) []installed {
+	if with := slices.DeleteFunc(slices.Clone(all), func(in installed) bool { return in.machine == "" }); len(with) > 0 {
+		return with
+	}
+	return all
 }
 
 // parseInstalled reads the output of locateScript.

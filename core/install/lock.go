@@ -96,7 +96,8 @@ func (r *run) lock(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case res.Exit == 90, res.Exit == 92:
+	// After a disk error, a file system can refuse writes although `test -w` succeeds.
+	case res.Exit == 90, res.Exit == 92 && !strings.Contains(res.Stderr, "Read-only file system"):
 		return locked(fmt.Sprint(res.Exit))
 	case res.Exit != 0:
 		return fmt.Errorf("cannot lock the data directory on the machine: %w", res.Err())

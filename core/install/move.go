@@ -88,8 +88,25 @@ func (r *run) withdraw(ctx context.Context, cause error) error {
 			_, err = r.Plane.Delete(ctx, id)
 		}
 		if err == nil || unknownAtPlane(err) {
+			if f.Code == "service_failed" {
+				return addHint(cause, "the service stays on the machine; to remove it, run: "+r.uninstallCommand(r.scope))
+			}
 			return cause
 		}
 	}
-	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nthe plane keeps the machine for the next install; to give up, run: fleet delete "+id))
+	return addHint(cause, "the plane keeps the machine for the next install; to give up, run: fleet delete "+id)
+}
+
+// withWayBack explains how to undo a move that failed after the machine gave up its old credential.
+func (r *run) withWayBack(cause error) error {
+	if r.leaves == "" || !r.delivered {
+		return cause
+	}
+	return addHint(cause, "the machine has left its old plane; to move it back, run: "+r.hostCommand("install", "--replace", "--plane", r.leaves))
+}
+
+// addHint adds a line to the hint of an error.
+func addHint(err error, line string) error {
+	f := fault.Of(err)
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+line))
 }

@@ -6,7 +6,9 @@ import (
 	"path"
 	"slices"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/ssh"
 )
 
@@ -14,44 +16,77 @@ func hostOf(f *ssh.Facts) place.Host {
 	return place.Host{Digest: place.MachineDigest(f.MachineID), Name: f.HostName}
 }
 
-// placesOf returns the directories of an installation of the account, by scope. It also finds an
-// installation from before the host's machine ID changed (see place.Survey.Own). If the host has no
-// installation in user scope, others lists those of other hosts. placesOf only reads.
-func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, linked ...string) (_ map[string]place.Dirs, others place.Survey, _ error) {
+// sites describes where the account has or would get its installations on a host.
+type sites struct {
+	dirs   map[string]place.Dirs // by scope
+	others place.Survey          // the installations of other hosts, if this host has none in user scope
+	rival  string                // see place.Survey.Rival
+}
+
+// in returns the directories of a scope. It refuses directories that another host is using.
+func (s sites) in(scope string) (place.Dirs, error) {
+	if scope == place.User && s.rival != "" {
+		return s.dirs[scope], errRival(s.rival, s.dirs[scope].Data)
+	}
+	return s.dirs[scope], nil
+}
+
+func errRival(host, data string) error {
+	return fault.New(fault.Refused, "other_host", "the agent in %s runs on %s, which shares this home", data, printable.Line(host)).
+		WithHint("give each host its own /etc/machine-id, or install with --scope system")
+}
+
+func survey(ctx context.Context, host ssh.Runner, home string, dirs ...string) (place.Survey, error) {
+	res, err := host.ReadOnly(ctx, ssh.Script{Args: append([]string{home}, dirs...), Body: place.HomeSurveyScript})
+	if err != nil {
+		return nil, err
+	}
+	if res.Exit != 0 {
+		return nil, fmt.Errorf("cannot look for installations on the machine: %w", res.Err())
+	}
+	return place.ParseSurvey(string(res.Stdout)), nil
+}
+
+// placesOf returns the sites of the account. It also finds an installation from before the host's
+// machine ID or XDG_DATA_HOME changed (see place.Survey.Own). If the host has several installations in
+// user scope, placesOf prefers the directory wanted, which is "" or one of linked. placesOf only reads.
+func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, linked ...string) (sites, error) {
+	s, host := sites{dirs: map[string]place.Dirs{}}, hostOf(f)
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
 		DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser}
 	computed, err := place.Resolve(facts)
 	if err != nil {
-		return nil, nil, err
+		return s, err
 	}
-	res, err := c.ReadOnly(ctx, ssh.Script{Args: append([]string{computed.Data}, linked...), Body: place.SurveyScript})
+	all, err := survey(ctx, c, f.Home, append([]string{computed.Data}, linked...)...)
 	if err != nil {
-		return nil, nil, err
+		return s, err
 	}
-	if res.Exit != 0 {
-		return nil, nil, fmt.Errorf("cannot look for installations on the machine: %w", res.Err())
+	switch facts.Data = all.Own(host, linked...); {
+	case all.Has(wanted) && path.Base(wanted) == host.Digest:
+		facts.Data = wanted
+	case all.Has(computed.Data):
+		facts.Data = computed.Data
+	case facts.Data == "":
+		s.others = all
 	}
-	survey := place.ParseSurvey(string(res.Stdout))
-	if facts.Data = survey.Own(hostOf(f), linked...); facts.Data == "" {
-		others = survey
-	}
-	out := map[string]place.Dirs{}
+	s.rival = all.Rival(host, facts.Data)
 	for _, facts.Scope = range []string{place.User, place.System} {
-		if out[facts.Scope], err = place.Resolve(facts); err != nil {
-			return nil, nil, err
+		if s.dirs[facts.Scope], err = place.Resolve(facts); err != nil {
+			return s, err
 		}
 	}
-	return out, others, nil
+	return s, nil
 }
 
 // places calls placesOf with the data directories from the links to this SSH destination.
-func (r *run) places(ctx context.Context) (map[string]place.Dirs, place.Survey, error) {
+func (r *run) places(ctx context.Context) (sites, error) {
 	if r.link.DataDir != "" || r.Links == nil {
-		return placesOf(ctx, r.conn, r.facts, r.link.DataDir)
+		return placesOf(ctx, r.conn, r.facts, r.link.DataDir, r.link.DataDir)
 	}
 	links, err := r.Links.Links()
 	if err != nil {
-		return nil, nil, err
+		return sites{}, err
 	}
 	var linked []string
 	for _, l := range links {
@@ -59,7 +94,7 @@ func (r *run) places(ctx context.Context) (map[string]place.Dirs, place.Survey, 
 			linked = append(linked, l.DataDir)
 		}
 	}
-	return placesOf(ctx, r.conn, r.facts, linked...)
+	return placesOf(ctx, r.conn, r.facts, "", linked...)
 }
 
 // claim records that an installation made under an earlier machine ID belongs to this host, so that

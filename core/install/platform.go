@@ -15,13 +15,12 @@ import (
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/plugins/register"
-	"fleet.example/fleet/plugins/sdk"
 )
 
 // found is the state of the installation that a machine already has.
 type found struct {
 	credential bool
+	exposed    bool // the mode of the credential file gives other accounts access, so agentd refuses the file
 	latched    bool
 	current    string // content hash of the current version, or ""
 	previous   string // content hash of the version that was current before the current one, or ""
@@ -59,7 +58,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 		if f.UID != 0 && !f.Sudo {
 			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password", "%s is not root on the machine, which --scope system requires", f.User)
 		}
-		return nil
+		return checkSystemDisk(f)
 	}
 	what, where := "the home directory "+f.Home, f.Home
 	if f.Base != "" && f.Base != f.Home {
@@ -68,6 +67,8 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 	switch {
 	case f.NoHome && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
+	case f.ReadOnly && f.Foreign && strings.HasPrefix(where, f.Home+"/"):
+		return refuse("home_read_only", "use --scope system, or run on the machine: "+ssh.CommandLine([]string{"sudo", "chown", f.User, where}), "%s belongs to another account", where)
 	case f.ReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.NoExec:
@@ -77,10 +78,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 }
 
 // checkSpace returns an error if an artifact does not fit on the host.
-func checkSpace(f *ssh.Facts, scope string) error {
-	if scope == place.System {
-		return nil
-	}
+func checkSpace(f *ssh.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
 		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d", f.Base, f.FreeKiB>>10, minFreeKiB>>10).
@@ -97,13 +95,17 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if r.facts, err = r.conn.Facts(ctx); err != nil {
 		return false, "", err
 	}
-	places, others, err := r.places(ctx)
+	places, err := r.places(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	all, err := listInstalled(ctx, r.conn, places.dirs)
 	if err != nil {
 		return false, "", err
 	}
 	r.scope = r.o.Scope
 	if r.scope == "" {
-		if r.scope, err = locate(ctx, r.conn, places, operator.Link{}, ""); err != nil {
+		if r.scope, err = choose(preferAdmitted(all), operator.Link{}); err != nil {
 			return false, "", err
 		}
 	}
@@ -116,31 +118,39 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if err := r.askSudo(ctx); err != nil {
 		return false, "", err
 	}
+	if r.scope == place.System {
+		if err := measureSystemDisk(ctx, r.conn, r.facts); err != nil {
+			return false, "", err
+		}
+	}
 	if err := checkPlatform(r.facts, r.scope); err != nil {
 		return false, "", err
 	}
-	r.dirs = places[r.scope]
-	r.remote = ssh.NewRemote(r.conn, r.facts)
-	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), r.dirs.Data
-	r.remote.Notice = func(m string) { r.Notice("%s", m) }
+	if r.dirs, err = places.in(r.scope); err != nil {
+		return false, "", err
+	}
+	r.useHost(r.conn)
 	if r.art, err = r.Artifact(r.facts.GOOS, r.facts.GOARCH); err != nil {
 		return false, "", err
 	}
 	r.version = r.art.ID
-	if full := checkSpace(r.facts, r.scope); full != nil {
+	if full := checkSpace(r.facts); full != nil {
 		if there, err := intact(ctx, r.remote, r.dirs.Data, r.art); err != nil || !there {
 			return false, "", errors.Join(err, full)
 		}
 	}
 	// All checks that can refuse the install come before anything is created on the
 	// machine.
-	if r.record, err = register.ReadRecord(ctx, r.remote, r.dirs.Data); err != nil {
+	if r.record, err = r.readRecord(ctx); err != nil {
 		return false, "", err
 	}
 	if r.manager, err = r.chooseManager(ctx); err != nil {
 		return false, "", err
 	}
 	if r.record == nil {
+		if err := checkSystemFiles(ctx, r.conn, r.remote, r.manager, r.dirs); err != nil {
+			return false, "", err
+		}
 		if err := checkServiceFiles(ctx, r.conn, r.remote, r.manager, r.dirs); err != nil {
 			return false, "", err
 		}
@@ -154,6 +164,7 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if err := r.sameRecord(ctx); err != nil {
 		return false, "", err
 	}
+	r.settleRuntime()
 	r.remote.Manager = r.manager.Description().Name
 	if err := r.readInstallation(ctx); err != nil {
 		return false, "", err
@@ -161,7 +172,10 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	if err := r.claim(ctx); err != nil {
 		return false, "", err
 	}
-	note, err := r.joinHome(ctx, others)
+	note, err := r.joinHome(ctx, places.others)
+	if len(all) == 1 && all[0].scope != r.scope && places.rival == "" {
+		note += fmt.Sprintf("; the account's installation in %s scope stays a separate machine; to remove it, run: %s", all[0].scope, r.uninstallCommand(all[0].scope))
+	}
 	return false, fmt.Sprintf("%s, %s scope, %s%s", r.facts, r.scope, r.manager.Description().Name, note), err
 }
 
@@ -169,7 +183,7 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 // this install got the lock. If the record has changed, sameRecord chooses the service manager
 // again.
 func (r *run) sameRecord(ctx context.Context) error {
-	now, err := register.ReadRecord(ctx, r.remote, r.dirs.Data)
+	now, err := r.readRecord(ctx)
 	if err != nil || reflect.DeepEqual(now, r.record) {
 		return err
 	}
@@ -198,6 +212,7 @@ umask 077
 chmod 700 "$1"`}
 	if r.scope == place.System {
 		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
+chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
 	if _, err := r.remote.RunOK(ctx, r.scope == place.System, s); err != nil {
@@ -222,6 +237,7 @@ if [ ! -s "$f" ]; then
 fi
 cat "$f" || exit 1
 [ -s "$1/credential" ] || [ -s "$1/credential.next" ] && echo credential
+[ -f "$1/credential" ] && case $(ls -lLn "$1/credential") in -???------*) ;; -*) echo exposed;; esac
 [ -e "$1/latch" ] && echo latched
 [ -L "$1/current" ] && printf 'current %s\n' "$(readlink "$1/current")"
 [ -L "$1/previous" ] && printf 'previous %s\n' "$(readlink "$1/previous")"
@@ -256,6 +272,8 @@ func parseFound(lines []string) (f found) {
 		switch {
 		case w == "credential":
 			f.credential = true
+		case w == "exposed":
+			f.exposed = true
 		case w == "latched":
 			f.latched = true
 		case w == "current" && i+2 < len(lines):

@@ -85,13 +85,16 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	}
 	detail := strings.Join(reg.Caveats, "; ")
 	if r.found.latched {
+		if err := r.linkStopped(ctx); err != nil {
+			r.Notef("cannot link the stopped machine: %v", err)
+		}
 		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a person stopped it, and an install does not start it again").
 			WithHint("fleet start %s", r.admitted.Machine)
 	}
 	running := reg.Before.State == sdk.StateRunning
 	// If an earlier install was interrupted after it made its version current, agentd still runs
 	// the former version.
-	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version))
+	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version) || r.missesCredential(ctx))
 	switch {
 	case r.trial:
 		// If the service has a new name, SettleName has stopped the agent. Start it again, because the

@@ -50,18 +50,22 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 		h.Phase = sdk.PhaseExamine
 	}
 	h.Scope = sdk.Scope(scope)
-	places, _, err := placesOf(ctx, conn, facts)
+	places, err := placesOf(ctx, conn, facts, "")
 	if err != nil {
 		return doc, err
 	}
-	h.DataDir = places[scope].Data
+	dirs, err := places.in(scope)
+	if err != nil {
+		t.failed("home", time.Now(), err)
+	}
+	h.DataDir = dirs.Data
 	t.account = facts.User
 	t.sftp(ctx, conn)
-	t.managers(ctx, conn, h, facts, places[scope])
+	t.managers(ctx, conn, h, facts, dirs)
 	t.selinux(ctx, conn, scope)
 	t.probes(ctx, h, probes)
 	t.artifact(ctx, h, facts)
-	t.forward(ctx, conn, places[scope])
+	t.forward(ctx, conn, dirs)
 	doc.OK = true
 	var failed []string
 	for _, s := range doc.Steps {
@@ -163,6 +167,10 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*s
 		asks = append(asks, ssh.AskSudo)
 	}
 	f, err := conn.Facts(ctx, asks...)
+	if err == nil && (scope == place.System || scope == "" && f.UID == 0) {
+		scope = place.System
+		err = measureSystemDisk(ctx, conn, f)
+	}
 	if err != nil {
 		t.failed("platform", begin, err)
 		return nil, err
@@ -225,6 +233,9 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, fa
 		default:
 			if d.Score > best {
 				best, unwritable = d.Score, checkServiceFiles(ctx, conn, h, m, dirs)
+				if unwritable == nil {
+					unwritable = checkSystemFiles(ctx, conn, h, m, dirs)
+				}
 			}
 			t.add("service-"+name, wire.StepOK, begin, fmt.Sprintf("%s (score %d)", d.Reason, d.Score), "")
 			if d.Linger && scope == place.User {
@@ -289,7 +300,7 @@ func (t *tester) artifact(ctx context.Context, h *ssh.Remote, facts *ssh.Facts) 
 		return
 	}
 	detail := fmt.Sprintf("%s, %.1f MiB, signed by %s", a.Manifest.Version, float64(a.Manifest.Archive.Size)/(1<<20), a.SignedBy)
-	full := checkSpace(facts, string(h.Scope))
+	full := checkSpace(facts)
 	if h.Phase == sdk.PhaseUnconfirmed {
 		if full != nil {
 			t.failed("artifact", begin, full)

@@ -77,12 +77,12 @@ func (t *Tryout) platform(ctx context.Context) (bool, string, error) {
 	if err := r.askSudo(ctx); err != nil {
 		return false, "", err
 	}
-	places, _, err := placesOf(ctx, r.conn, r.facts)
+	places, err := placesOf(ctx, r.conn, r.facts, "")
 	if err != nil {
 		return false, "", err
 	}
 	r.remote = ssh.NewRemote(r.conn, r.facts)
-	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), places[r.scope].Data
+	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), places.dirs[r.scope].Data
 	r.remote.Notice = func(m string) { r.Notice("%s", m) }
 	r.dirs = t.places()
 	return false, fmt.Sprintf("%s, %s scope", r.facts, r.scope), nil

@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"fmt"
+	"path"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
@@ -21,14 +22,15 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 		return doc, err
 	}
 	r := &run{Env: e, o: Options{Host: l.Host, SSH: flags, Manager: "auto"}, doc: doc, link: l, removes: true}
-	err = r.existing(ctx)
-	switch {
-	case err != nil && (fault.Of(err).Code == "not_installed" || fault.Of(err).Code == "row_mismatch"):
-		r = nil // the machine has no installation there, and the installation of another machine must stay
-	case err != nil:
+	missing := r.existing(ctx)
+	if f := fault.Of(missing); f != nil && f.Code != "not_installed" && f.Code != "row_mismatch" {
+		return doc, missing
+	}
+	defer r.close()
+	if err := r.mayDelete(ctx, missing); err != nil {
 		return doc, err
-	default:
-		defer r.close()
+	}
+	if missing == nil { // the installation of another machine must stay
 		if !e.AcceptLostWork {
 			if err := r.step(ctx, "work", func(ctx context.Context) (bool, string, error) { return false, "", r.requireNoWork(ctx, l.Machine) }); err != nil {
 				return doc, err
@@ -38,8 +40,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 			return doc, err
 		}
 	}
-	del := (&run{Env: e, doc: doc}).step
-	err = del(ctx, "delete", func(ctx context.Context) (bool, string, error) {
+	err = r.step(ctx, "delete", func(ctx context.Context) (bool, string, error) {
 		_, err := e.Plane.Delete(ctx, l.Machine)
 		if unknownAtPlane(err) {
 			return true, "already deleted", nil
@@ -47,15 +48,46 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 		return false, l.Machine, err
 	})
 	if err != nil {
+		if missing == nil {
+			err = addHint(err, "the service is already removed; to restore it, run: "+r.installCommand())
+		}
 		return doc, err
 	}
-	if r != nil {
-		if err := r.step(ctx, "files", func(ctx context.Context) (bool, string, error) { return r.removeFiles(ctx) }); err != nil {
-			return doc, err
+	err = r.step(ctx, "files", func(ctx context.Context) (bool, string, error) {
+		if missing != nil {
+			return true, "only the record is deleted: " + missing.Error(), nil
 		}
+		return r.removeFiles(ctx)
+	})
+	if err != nil {
+		return doc, err
 	}
 	_, err = e.Links.RemoveLink(ctx, l.Machine)
 	return doc, err
+}
+
+// mayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs
+// before anything is removed. missing is nil, or says why the link leads to no installation.
+func (r *run) mayDelete(ctx context.Context, missing error) error {
+	row, err := r.Plane.Machine(ctx, r.link.Machine)
+	switch {
+	case unknownAtPlane(err):
+		return nil
+	case err != nil:
+		return err
+	case missing != nil && Running(row):
+		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but the plane has recently heard from %s", missing, row.Name).
+			WithHint("to set the right destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
+	}
+	me, err := r.Whoami(ctx)
+	if err == nil && me.Kind == "token" {
+		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: an automation token cannot delete a machine")
+	}
+	if err == nil && me.Role == wire.RoleMember && me.Name != row.Owner {
+		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: the machine belongs to another person").
+			WithHint("ask %s or an owner of the plane", row.Owner)
+	}
+	return err
 }
 
 // workScript prints the number of workspaces and of running sessions of the installation in $1. It
@@ -154,6 +186,10 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 // removeFiles removes the files of the installation. Sessions that still run keep their
 // open files but lose their directory.
 func (r *run) removeFiles(ctx context.Context) (bool, string, error) {
+	// A runtime directory that a person chose can contain other files.
+	if path.Base(path.Dir(r.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
+		r.dirs.Runtime = r.dirs.Data
+	}
 	s := ssh.Script{Args: []string{r.dirs.Data, r.dirs.Runtime}, Body: `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 rm -rf -- "$1" "$2" 2>/dev/null || {

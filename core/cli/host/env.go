@@ -136,7 +136,7 @@ func (e *env) installer(p *operator.Plane, client *planeclient.Client) (*install
 	if p != nil {
 		in.Links, in.PlaneURL, in.RootsPEM = p, p.URL(), p.RootsPEM()
 		if client != nil {
-			in.Plane = touching{client, e, p}
+			in.Plane, in.Whoami = touching{client, e, p}, client.Whoami
 		}
 		in.PersonKey = p.PublicKey()
 	}

@@ -1,0 +1,25 @@
+package install
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {
+	const computed = "/run/user/7/fleet-agent-1"
+	for _, x := range []struct{ data, runtime, want string }{
+		{"/data", "/data/run", "/data/run"},
+		{"/old", "/old/run", computed},
+		{"/data", "/run/user/77/fleet-agent-1", computed},
+		{"/data", "/tmp/fleet-agent-77-1", computed},
+	} {
+		r := &run{scope: place.User, facts: &ssh.Facts{UID: 7, RunUser: true}, dirs: place.Dirs{Data: "/data", Runtime: computed},
+			record: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
+		if r.settleRuntime(); r.dirs.Runtime != x.want {
+			t.Errorf("%+v: got %s", x, r.dirs.Runtime)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package install
+
+import (
+	"context"
+	"path"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/plugins/register"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// measureSystemDisk makes f describe the disk of the system scope instead of the disk of the home.
+func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error {
+	dirs, err := place.Resolve(place.Facts{Scope: place.System, Account: f.User})
+	if err != nil {
+		return err
+	}
+	disk, err := conn.Facts(ctx, ssh.AskRootDir(dirs.Data))
+	if err == nil {
+		disk.Sudo, disk.GitVer = f.Sudo, f.GitVer
+		*f = *disk
+	}
+	return err
+}
+
+// checkSystemDisk judges the result of measureSystemDisk.
+func checkSystemDisk(f *ssh.Facts) error {
+	const hint = "use --scope user, or mount a file system with the options rw and exec at /var/lib/fleet-agent"
+	switch {
+	case f.ReadOnly:
+		return fault.New(fault.Refused, "data_read_only", "%s is read-only", f.Base).WithHint(hint)
+	case f.NoExec:
+		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.Base).WithHint(hint)
+	}
+	return nil
+}
+
+// checkSystemFiles returns an error if root cannot write the files of the service in system scope. It
+// only reads (R2).
+func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
+	facts, err := h.Facts(ctx)
+	if err != nil || h.Scope != sdk.ScopeSystem {
+		return err
+	}
+	rendered, err := m.Render(ctx, facts, register.Spec(dirs, place.System, facts.User))
+	if err != nil {
+		return err
+	}
+	for _, f := range rendered.Files {
+		disk, err := conn.Facts(ctx, ssh.AskRootDir(path.Dir(f.Path)))
+		if err != nil {
+			return err
+		}
+		if disk.ReadOnly {
+			return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service: %s is read-only", disk.Base).
+				WithHint("use --scope user")
+		}
+	}
+	return nil
+}

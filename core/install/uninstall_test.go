@@ -1,0 +1,28 @@
+package install
+
+import (
+	"context"
+	"testing"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// planeOfDana is a plane on which dana owns every machine.
+type planeOfDana struct{ Plane }
+
+func (planeOfDana) Machine(context.Context, string) (wire.Machine, error) {
+	return wire.Machine{Owner: "dana"}, nil
+}
+
+func TestUninstallChecksOwnerFirst(t *testing.T) {
+	for _, x := range []struct {
+		name, role string
+		allowed    bool
+	}{{"dana", wire.RoleMember, true}, {"mo", wire.RoleOwner, true}, {"mo", wire.RoleMember, false}} {
+		me := func(context.Context) (wire.Whoami, error) { return wire.Whoami{Name: x.name, Role: x.role}, nil }
+		r := &run{Env: &Env{Plane: planeOfDana{}, Whoami: me}}
+		if err := r.mayDelete(t.Context(), nil); (err == nil) != x.allowed {
+			t.Errorf("%+v: got %v", x, err)
+		}
+	}
+}
