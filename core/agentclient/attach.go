@@ -32,6 +32,8 @@ type Attachment struct {
 	// Terminal means that the output goes to a terminal. Attach then removes terminal queries from
 	// the output that the session wrote before the client attached.
 	Terminal bool
+	// StderrTerminal is like Terminal, but applies only to Stderr.
+	StderrTerminal bool
 
 	// From is the output offset at which Run starts to write. It is needed if Run is called
 	// again for a session that exists already.
@@ -208,7 +210,7 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 		return nil, from, err
 	}
 	f := newFollower(a, from)
-	if a.Terminal {
+	if a.Terminal || a.StderrTerminal {
 		f.replay = &replay{}
 	}
 	return c.follow(ctx, s, id, f)
@@ -221,9 +223,11 @@ type follower struct {
 	wrote bool  // output was written since the last Settle
 	input *sendBuffer
 	back  backoff
-	use   bool        // the session host has accepted the current connection
-	begun sync.Once   // starts reading the input
-	held  chan string // a signal for the command that arrived while the client was connecting
+	use   bool      // the session host has accepted the current connection
+	begun sync.Once // starts reading the input
+
+	pending pendingSignals
+	giveUp  time.Time // when a pending signal ends the attempts to connect; zero while connected
 
 	replay      *replay // filters old output; nil if there is none to filter
 	replayEnd   int64   // the offset at which old output ends
@@ -262,37 +266,6 @@ func (b *backoff) wait(ctx context.Context) error {
 	}
 }
 
-// apart handles signals while there is no connection to the session. The caller closes onItsWay
-// when there is a connection for the request, because from then on the agent has possibly received
-// the request. A signal before that cancels the returned context. A later signal is kept for the
-// command. When the attempt to connect has ended, the caller calls settled(), which stops the
-// signal handling and reports whether a signal canceled the context.
-func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	done, ended := make(chan struct{}), make(chan struct{})
-	go func() { // this goroutine ends when settled() is called
-		defer close(ended)
-		select {
-		case <-done:
-		case <-onItsWay:
-		case sig := <-f.Signals:
-			select {
-			case <-onItsWay:
-				f.held <- sig
-			default:
-				cancel(ErrInterrupted)
-			}
-		}
-	}()
-	return ctx, func() bool {
-		close(done)
-		<-ended
-		interrupted := errors.Is(context.Cause(ctx), ErrInterrupted)
-		cancel(nil)
-		return interrupted
-	}
-}
-
 func (f *follower) connected(is bool) {
 	if f.Connected != nil {
 		f.Connected(is)
@@ -300,7 +273,7 @@ func (f *follower) connected(is bool) {
 }
 
 func newFollower(a Attachment, from int64) *follower {
-	f := &follower{Attachment: a, at: from, input: newSendBuffer(), held: make(chan string, 1)}
+	f := &follower{Attachment: a, at: from, input: newSendBuffer()}
 	if f.back.patience = a.Patience; a.Patience == 0 {
 		f.back.patience = DefaultPatience
 	}
@@ -447,6 +420,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		f.replay = &replay{}
 	}
 	f.use, f.replayEnd = true, attached.End
+	f.giveUp = time.Time{}
 	f.connected(true)
 	f.begun.Do(func() {
 		if f.Stdin != nil {
@@ -509,7 +483,11 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			}
 			if w != nil {
 				f.wrote = true
-				if _, err := w.Write(f.withoutQueries(data)); err != nil {
+				shown := data
+				if f.Terminal || t == frame.Stderr {
+					shown = f.withoutQueries(data)
+				}
+				if _, err := w.Write(shown); err != nil {
 					return nil, &finalError{unwritten(err)}
 				}
 			}
@@ -529,6 +507,8 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				return nil, &finalError{err}
 			}
 			f.input.acknowledged(offset)
+		case frame.Pong:
+			f.pending.confirm()
 		case frame.Exit:
 			var exit frame.ExitStatus
 			if err := frame.ParseJSON(p, &exit); err != nil {

@@ -46,6 +46,9 @@ const (
 	callTimeout = 60 * time.Second
 )
 
+// errNoAnswer means that a request has timed out. A second attempt would only double the wait.
+var errNoAnswer = errors.New("no answer")
+
 // Client is a client for one machine's agent. It is safe for concurrent use.
 type Client struct {
 	dialer Dialer
@@ -134,7 +137,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		mint = false
 		resp, err := c.send(ctx, method, path, tok, body, upgrade, patience(in))
 		if err != nil {
-			if repeatable(method, in) && !again && connectionEnded(ctx, err) {
+			if repeatable(method, in) && !again && connectionEnded(ctx, err) && !errors.Is(err, errNoAnswer) {
 				again = true
 				continue
 			}
@@ -216,7 +219,7 @@ func (c *Client) send(ctx context.Context, method, path string, token secret.Tex
 // soon sends a request whose response must start in time.
 func (c *Client) soon(req *http.Request, within time.Duration) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	late := time.AfterFunc(within, func() { cancel(fmt.Errorf("no answer in %v", within)) })
+	late := time.AfterFunc(within, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, within)) })
 	defer late.Stop()
 	resp, err := c.http.Do(req.WithContext(ctx))
 	if err != nil {

@@ -33,7 +33,12 @@ func (u *uplink) ack(offset int64) {
 // run sends everything that is waiting, until done is closed or a write fails. The parameter sent
 // is the offset up to which the session host already has the input.
 func (u *uplink) run(sent int64) error {
-	var buf []byte
+	buf := u.f.pending.frames()
+	if buf != nil {
+		if _, err := u.s.Write(buf); err != nil {
+			return err
+		}
+	}
 	eofSent := false
 	for {
 		chunk, eof, more := u.f.input.from(sent)
@@ -54,10 +59,8 @@ func (u *uplink) run(sent int64) error {
 				continue
 			case offset := <-u.acks:
 				buf = frame.AppendOffset(buf, frame.Ack, offset)
-			case sig := <-u.f.held:
-				buf = frame.Append(buf, frame.Signal, []byte(sig))
 			case sig := <-u.f.Signals:
-				buf = frame.Append(buf, frame.Signal, []byte(sig))
+				buf = u.f.pending.add(buf, sig)
 			case size := <-u.f.Sizes:
 				u.f.Size = size
 				buf = frame.AppendResize(buf, size.Rows, size.Cols)
@@ -97,10 +100,8 @@ func (u *uplink) small(buf []byte) []byte {
 		select {
 		case offset := <-u.acks:
 			buf = frame.AppendOffset(buf, frame.Ack, offset)
-		case sig := <-u.f.held:
-			buf = frame.Append(buf, frame.Signal, []byte(sig))
 		case sig := <-u.f.Signals:
-			buf = frame.Append(buf, frame.Signal, []byte(sig))
+			buf = u.f.pending.add(buf, sig)
 		case size := <-u.f.Sizes:
 			u.f.Size = size
 			buf = frame.AppendResize(buf, size.Rows, size.Cols)

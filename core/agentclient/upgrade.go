@@ -29,7 +29,7 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no answer in %v", wait))
+	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("%w in %v", errNoAnswer, wait))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer func() {
