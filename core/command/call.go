@@ -49,7 +49,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 		return nil, fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
 	}
 	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
-		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name}
+		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name, atAbort: std.atAbort}
 	for name, value := range config {
 		if known(inv.flags, name) && !values.IsSet(name) {
 			if err := values.Set(name, value); err != nil {

@@ -14,7 +14,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
+	"sync/atomic"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
@@ -107,6 +107,8 @@ type IO struct {
 	Dir string
 	// Typing is called when a command begins to relay keystrokes. It can be nil.
 	Typing func()
+
+	atAbort *atomic.Pointer[func()] // see Call.AtAbort
 }
 
 // Signals relays the given signals to c until stop() is called.
@@ -116,34 +118,6 @@ func (io IO) Signals(c chan<- os.Signal, sig ...os.Signal) (stop func()) {
 	}
 	signal.Notify(c, sig...)
 	return func() { signal.Stop(c) }
-}
-
-// interruptible returns a context that SIGINT and SIGTERM cancel. The second signal ends
-// the process, because a canceled command can still block, for example in a write to a
-// pipe that nobody reads.
-func (io IO) interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	if io.Notify == nil {
-		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
-		context.AfterFunc(ctx, stop)
-		return ctx, stop
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	got := make(chan os.Signal, 1)
-	stop := io.Notify(got, syscall.SIGINT, syscall.SIGTERM)
-	ended := make(chan struct{})
-	go func() { // this goroutine ends when ctx ends
-		defer close(ended)
-		select {
-		case <-got:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() {
-		cancel()
-		<-ended
-		stop()
-	}
 }
 
 // OS returns the IO of this process.
@@ -168,10 +142,11 @@ type Call struct {
 	Rest  []string // the command to run, with RestRequired or RestFollows
 	Usage string   // the usage line of the command
 
-	dir    string
-	config map[string]bool // flags that the configuration set
-	line   *invocation
-	app    string
+	dir     string
+	config  map[string]bool // flags that the configuration set
+	line    *invocation
+	app     string
+	atAbort *atomic.Pointer[func()]
 }
 
 // Without returns the words of this command line, but leaves out one flag.
@@ -298,9 +273,7 @@ func (a *App) Main(args []string, std IO) int { return a.MainContext(context.Bac
 // MainContext is like Main, but the commands get a context that is derived from ctx.
 func (a *App) MainContext(ctx context.Context, args []string, std IO) int {
 	if a.Signals {
-		var stop context.CancelFunc
-		ctx, stop = std.interruptible(ctx)
-		defer stop()
+		return a.runInterruptible(ctx, args, std)
 	}
 	return a.run(ctx, args, std)
 }
@@ -324,8 +297,8 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 	}
 	// An Exit error keeps its exit code even after an interrupt, because that code comes from a
 	// remote command.
-	if passed := (*Exit)(nil); ctx.Err() != nil && !asExit(err, &passed) && fault.Of(err).Code == fault.CodeFailure {
-		err = fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted: %w", err)
+	if passed := (*Exit)(nil); ctx.Err() != nil && !asExit(err, &passed) && followsFromInterrupt(err) {
+		err = fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted: %w", err).WithHint("%s", fault.Of(err).Hint)
 	}
 	return a.report(std, inv, err)
 }
@@ -379,5 +352,8 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return err
 	}
-	return inv.leaf.Run(ctx, call)
+	if err := inv.leaf.Run(ctx, call); err != nil {
+		return err
+	}
+	return call.Stdout.firstError()
 }

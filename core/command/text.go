@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"text/tabwriter"
 	"unicode/utf8"
 
@@ -29,26 +30,50 @@ import (
 //     that package printable has returned.
 
 // Text is a stream for people: the standard output or standard error of a command.
-type Text struct{ w io.Writer }
+type Text struct {
+	w      io.Writer
+	failed atomic.Pointer[error] // the first error of Printf, Println or Columns
+}
 
 // NewText returns a Text that writes to w.
-func NewText(w io.Writer) *Text { return &Text{w} }
+func NewText(w io.Writer) *Text { return &Text{w: w} }
 
 // Printf prints like fmt.Printf, and escapes control characters in the arguments.
 func (t *Text) Printf(format string, args ...any) (int, error) {
-	return io.WriteString(t.w, Sprintf(format, args...))
+	return t.print(Sprintf(format, args...))
 }
 
 // Println prints the words with spaces between them, and escapes control characters in them.
 func (t *Text) Println(words ...string) (int, error) {
-	return io.WriteString(t.w, printable.Line(strings.Join(words, " "))+"\n")
+	return t.print(printable.Line(strings.Join(words, " ")) + "\n")
+}
+
+func (t *Text) print(s string) (int, error) {
+	n, err := io.WriteString(t.w, s)
+	return n, t.record(err)
+}
+
+func (t *Text) record(err error) error {
+	if err != nil {
+		t.failed.CompareAndSwap(nil, new(err))
+	}
+	return err
+}
+
+// firstError returns the error of the first failed write. A command whose output is incomplete thus
+// fails, even if it checks no write.
+func (t *Text) firstError() error {
+	if err := t.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Buffered returns a Text that prints nothing until flush() is called. flush() returns the first
 // error of a write.
 func (t *Text) Buffered() (b *Text, flush func() error) {
 	w := bufio.NewWriter(t.w)
-	return &Text{w}, w.Flush
+	return &Text{w: w}, w.Flush
 }
 
 // Columns prints rows as aligned columns, and escapes control characters in the cells.
@@ -63,7 +88,7 @@ func (t *Text) Columns(rows [][]string) error {
 		}
 		io.WriteString(w, "\n")
 	}
-	return w.Flush() // Flush also returns the error of an earlier write
+	return t.record(w.Flush()) // Flush also returns the error of an earlier write
 }
 
 // Lines returns a writer for the output of another program. See printable.Lines.

@@ -71,6 +71,10 @@ func SuggestedBy(who, text string) string {
 // Usagef returns an error about the arguments of a command.
 func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, format, args...) }
 
+// ErrSignal is the cause of a context that a signal to this process has canceled. The process is about
+// to exit.
+var ErrSignal = fmt.Errorf("%w by a signal", context.Canceled)
+
 // Of returns the Error in err's chain. If there is none, it returns an Error with
 // CodeCanceled for a canceled context, and with CodeFailure for everything else. The
 // message is always the whole text of err. Of(nil) returns nil.

@@ -55,6 +55,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/interrupt"
 	"fleet.example/fleet/core/wire/sessionid"
 )
 
@@ -121,6 +122,7 @@ type attempt struct {
 
 	sending sync.Mutex
 	frames  atomic.Int64     // the number of frames received so far
+	caught  atomic.Int32     // the last signal that was caught
 	early   []syscall.Signal // signals that were caught before Begin
 	last    syscall.Signal   // the last signal that was sent to fleet-host
 	lastAt  int64            // the value of "frames" when the last signal was sent
@@ -141,6 +143,9 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	err := errDeclined
 	if a.send(Go, 0, nil) == nil {
 		if exit, err = a.follow(); err == nil {
+			if exit == interrupted {
+				interrupt.StopScript(syscall.Signal(a.caught.Load()))
+			}
 			return exit, true, nil
 		}
 	}
@@ -270,8 +275,10 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 
 // relay forwards signals to fleet-host until their channel is closed. After the second signal, or
 // after SIGHUP, fleet-host leaves the command running and ends the connection. If it does not do so
-// in time, this process exits.
+// in time, this process exits. It also exits if nobody reads its output after the first signal.
 func (a *attempt) relay(signals <-chan os.Signal) {
+	done := make(chan struct{})
+	defer close(done)
 	ends := 0
 	var at time.Time
 	for s := range signals {
@@ -280,6 +287,14 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 			continue
 		}
 		at = time.Now()
+		if a.caught.Swap(int32(n)) == 0 {
+			go func() { // this goroutine ends with relay, or ends the process
+				if interrupt.AwaitStall(done, a.stdout, a.stderr) {
+					interrupt.StopScript(n)
+					os.Exit(interrupted)
+				}
+			}()
+		}
 		if !a.begun.Load() {
 			a.early = append(a.early, n)
 		}
@@ -293,6 +308,7 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 				} else {
 					a.stderr.WriteString("fleet: interrupted; the session may have started\n")
 				}
+				interrupt.StopScript(n)
 				os.Exit(interrupted)
 			})
 		}

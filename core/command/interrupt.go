@@ -1,0 +1,80 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/interrupt"
+)
+
+// runInterruptible runs a command with a context that SIGINT and SIGTERM cancel. A canceled command
+// can still block. If the signals are those of this process, the process therefore ends at the second
+// signal, or when nobody reads its output.
+func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	own := std.Notify == nil
+	std.atAbort = new(atomic.Pointer[func()])
+	got, done := make(chan os.Signal, 1), make(chan struct{})
+	stop := sync.OnceFunc(std.Signals(got, syscall.SIGINT, syscall.SIGTERM))
+	defer stop()
+	var caught os.Signal
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		select {
+		case caught = <-got:
+			if !own {
+				cancel(nil)
+				return
+			}
+			cancel(fault.ErrSignal)
+			stop()
+			std.abortIfStalled(done, caught)
+		case <-done:
+		}
+	})
+	finish := sync.OnceFunc(func() { close(done); wg.Wait() })
+	defer finish() // fleet-host survives the panic of a command
+	exit := a.run(ctx, args, std)
+	finish()
+	if own && exit == fault.Interrupted {
+		if stop(); len(got) > 0 { // the command has noticed the signal first
+			caught = <-got
+		}
+		interrupt.StopScript(caught)
+	}
+	return exit
+}
+
+// abortIfStalled ends the process if its output stalls before done is closed.
+func (io IO) abortIfStalled(done <-chan struct{}, caught os.Signal) {
+	stdout, _ := io.Stdout.(*os.File)
+	stderr, _ := io.Stderr.(*os.File)
+	if stdout == nil || stderr == nil || !interrupt.AwaitStall(done, stdout, stderr) {
+		return
+	}
+	if f := io.atAbort.Load(); f != nil {
+		(*f)()
+	}
+	interrupt.StopScript(caught)
+	os.Exit(fault.Interrupted)
+}
+
+// AtAbort sets the function that runs if the process exits while the interrupted command is stuck in a
+// write.
+func (c *Call) AtAbort(f func()) {
+	if c.atAbort != nil {
+		c.atAbort.Store(&f)
+	}
+}
+
+// followsFromInterrupt reports whether an interrupt can be the cause of an error that does not say so.
+func followsFromInterrupt(err error) bool {
+	f := fault.Of(err)
+	return f.Code == fault.CodeFailure || f.Exit == fault.Unreachable || f.Exit != fault.Interrupted && errors.Is(err, context.Canceled)
+}

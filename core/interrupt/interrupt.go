@@ -1,0 +1,74 @@
+// Package interrupt helps fleet to end after a signal that it has caught. It does nothing before the
+// signal, and imports no package that is slow to start. It does not know what the commands do.
+package interrupt
+
+import (
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+	"unsafe"
+)
+
+// stalledAfter is how long an output must stay full to count as stalled.
+const stalledAfter = 2 * time.Second
+
+// pollfd is struct pollfd of poll(2).
+type pollfd struct {
+	fd              int32
+	events, revents int16
+}
+
+const writable = 4 // POLLOUT
+
+// AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two
+// seconds. It returns false when done is closed. Nothing can interrupt a write to such a file, so the
+// caller must exit.
+func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
+	for {
+		stuck := stalled(stdout) || stalled(stderr)
+		select {
+		case <-done:
+			return false
+		case <-time.After(100 * time.Millisecond):
+		}
+		if stuck {
+			if !full(stderr, 0) {
+				stderr.WriteString("fleet: interrupted; nobody reads the output\n")
+			}
+			return true
+		}
+	}
+}
+
+func stalled(f *os.File) bool {
+	st, err := f.Stat()
+	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && full(f, stalledAfter)
+}
+
+// StopScript ends this process by SIGINT if it is a step of a script in the foreground of a terminal.
+// After Ctrl-C, bash stops a script only if the current step has died of this signal. In all other
+// cases StopScript returns, because a program that sends SIGINT expects the exit code 130.
+//
+// Call StopScript just before an exit with the code 130. sig is the signal that this process caught.
+func StopScript(sig os.Signal) {
+	group := syscall.Getpgrp()
+	if sig != syscall.SIGINT || group == os.Getpid() || group != foreground() || !parentMayBeShell() {
+		return
+	}
+	signal.Reset(syscall.SIGINT)
+	syscall.Kill(os.Getpid(), syscall.SIGINT)
+	time.Sleep(time.Second) // another thread can get the signal
+}
+
+// foreground returns the foreground process group of the controlling terminal, or -1.
+func foreground() int {
+	fd, err := syscall.Open("/dev/tty", syscall.O_RDONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return -1
+	}
+	defer syscall.Close(fd)
+	group := int32(-1)
+	syscall.Syscall(syscall.SYS_IOCTL, uintptr(fd), syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group)))
+	return int(group)
+}

@@ -1,0 +1,18 @@
+package interrupt
+
+import (
+	"os"
+	"syscall"
+	"time"
+	"unsafe"
+)
+
+// full reports whether f accepts no data for the duration d.
+func full(f *os.File, d time.Duration) bool {
+	p := pollfd{fd: int32(f.Fd()), events: writable}
+	n, _, errno := syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(d.Milliseconds()))
+	return n == 0 && errno == 0
+}
+
+// parentMayBeShell returns true, because macOS has no /proc that names the parent's program.
+func parentMayBeShell() bool { return true }
