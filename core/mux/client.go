@@ -117,14 +117,44 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 }
 
 // ask sends the Hello and reads the answers until the final one. It returns at once if the context
-// ends.
-func (s *Server) ask(ctx context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
+// ends. It also returns if a shared fleet-host is frozen.
+func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
+	ctx, cancel := context.WithCancel(parent)
+	defer cancel()
+	slow := time.AfterFunc(frozenAfter, func() {
+		if s.Shared() && s.frozen(ctx) {
+			cancel()
+		}
+	})
+	defer slow.Stop()
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	a, err := s.exchange(conn, h, route)
-	if !stop() {
-		return nil, ctx.Err()
+	switch {
+	case stop():
+		return a, err
+	case parent.Err() != nil:
+		return nil, parent.Err()
 	}
-	return a, err
+	return nil, fault.New(fault.Unreachable, "mux", "the fleet-host process that shares connections does not answer").
+		WithHint("use --no-mux to run the command without shared connections")
+}
+
+// frozenAfter is how long a request waits before the client tests fleet-host. It also limits this test.
+const frozenAfter = 5 * time.Second
+
+// frozen reports whether fleet-host leaves a request for its status unanswered. Other requests can
+// take minutes, but this one waits for no machine.
+func (s *Server) frozen(ctx context.Context) bool {
+	conn, err := connect(ctx, s.where())
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(frozenAfter))
+	if err = WriteMessage(conn, Hello{Op: OpStatus}); err == nil {
+		_, err = conn.Read(make([]byte, 1))
+	}
+	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) {

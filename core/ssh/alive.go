@@ -11,6 +11,27 @@ type arrivals struct {
 	net.Conn
 	mu   sync.Mutex
 	next chan struct{} // closed at the next arrival; nil if nobody waits
+	bulk time.Time     // the time of the last write of at least bulkWrite bytes
+}
+
+// bulkWrite is the size in bytes from which a write counts as part of an upload.
+const bulkWrite = 8 << 10
+
+func (a *arrivals) Write(b []byte) (int, error) {
+	if len(b) >= bulkWrite {
+		a.mu.Lock()
+		a.bulk = time.Now()
+		a.mu.Unlock()
+	}
+	return a.Conn.Write(b)
+}
+
+// Uploading reports whether the connection has carried an upload in the last minute. On a slow
+// network, a keepalive can still be waiting behind that data.
+func (c *Conn) Uploading() bool {
+	c.arrivals.mu.Lock()
+	defer c.arrivals.mu.Unlock()
+	return time.Since(c.arrivals.bulk) < time.Minute
 }
 
 func (a *arrivals) Read(b []byte) (int, error) {

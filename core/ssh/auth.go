@@ -24,19 +24,22 @@ import (
 // by default, so the configured keys come first.
 const maxKeys = 12
 
-// agentTimeout is the time limit for connecting to the ssh-agent.
-const agentTimeout = 5 * time.Second
+// AgentTimeout is how long the ssh-agent can take to list its keys. It leaves time to unlock a password
+// manager, and to log in with a key file afterwards.
+const AgentTimeout = 15 * time.Second
 
 // auth finds the keys for logins to one destination.
 type auth struct {
 	config *sshconfig.Config
 	notef  func(string, ...any)
 
-	mu     sync.Mutex // protects the fields below
-	agent  agent.ExtendedAgent
+	connMu sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
 	conn   net.Conn
 	closed bool
 
+	mu        sync.Mutex // protects the fields below
+	agent     agent.ExtendedAgent
+	files     map[string]keyFile
 	encrypted []string // key files with a passphrase
 	unused    []string // the reasons why other key files cannot be used
 	agentErr  error
@@ -44,8 +47,8 @@ type auth struct {
 }
 
 func (a *auth) close() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	a.connMu.Lock()
+	defer a.connMu.Unlock()
 	a.closed = true
 	if a.conn != nil {
 		a.conn.Close()
@@ -63,6 +66,8 @@ func (a *auth) close() {
 func (a *auth) signers() ([]ssh.Signer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.files = map[string]keyFile{}
+	defer clear(a.files) // the text of private keys must not live as long as the connection
 	held, err := a.held()
 	if err != nil {
 		a.agentErr = err
@@ -89,7 +94,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		addFiles()
 	} else {
 		for _, f := range a.config.IdentityFiles {
-			if pub := readPublic(f); pub != nil {
+			if pub := a.readPublic(f); pub != nil {
 				if s := pick(held, pub); s != nil {
 					add(s)
 				}
@@ -134,20 +139,64 @@ func (a *auth) held() ([]ssh.Signer, error) {
 	if a.config.IdentityAgent == "" {
 		return nil, nil
 	}
+	conn, err := a.agentConn()
+	if err != nil {
+		return nil, err
+	}
+	if a.agent == nil {
+		a.agent = agent.NewClient(conn)
+	}
+	return AgentKeys(conn, a.agent, handshakeTimeout)
+}
+
+func (a *auth) agentConn() (_ net.Conn, err error) {
+	a.connMu.Lock()
+	defer a.connMu.Unlock()
 	if a.closed {
 		return nil, net.ErrClosed
 	}
-	if a.agent == nil {
-		conn, err := net.DialTimeout("unix", a.config.IdentityAgent, agentTimeout)
-		if err != nil {
-			return nil, err
-		}
-		a.conn, a.agent = conn, agent.NewClient(conn)
+	if a.conn == nil {
+		a.conn, err = net.DialTimeout("unix", a.config.IdentityAgent, AgentTimeout)
 	}
-	if err := a.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
-		return nil, err
+	return a.conn, err
+}
+
+// AgentKeys lists the keys of the ssh-agent that client reaches over conn. The keys can then sign for
+// the duration signFor.
+func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
+	deadline := time.Now().Add(AgentTimeout)
+	conn.SetDeadline(deadline)
+	keys, err := client.Signers()
+	if err != nil && !time.Now().Before(deadline) {
+		conn.Close() // a late answer must not count for the next request
+		return nil, fmt.Errorf("no answer in %v", AgentTimeout)
 	}
-	return a.agent.Signers()
+	conn.SetDeadline(time.Now().Add(signFor))
+	return keys, err
+}
+
+// keyFile is the result of reading a file.
+type keyFile struct {
+	text []byte
+	err  error
+}
+
+// read reads each file only once, because the file can be a pipe.
+func (a *auth) read(path string) ([]byte, error) {
+	f, ok := a.files[path]
+	if !ok {
+		f.text, f.err = textfile.ReadFile(path, maxKeyFile)
+		a.files[path] = f
+	}
+	return f.text, f.err
+}
+
+// ParsePrivateKey is like ssh.ParsePrivateKey, but its error tells how to convert a key of PuTTY.
+func ParsePrivateKey(text []byte) (ssh.Signer, error) {
+	if bytes.HasPrefix(text, []byte("PuTTY-User-Key-File")) {
+		return nil, errors.New("the key has PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
+	}
+	return ssh.ParsePrivateKey(text)
 }
 
 // maxKeyFile is the maximum size of a key or certificate file, in bytes.
@@ -156,13 +205,13 @@ const maxKeyFile = 1 << 20
 // file returns the signer for an identity file, or nil. It prefers the ssh-agent's copy of the key to the
 // file itself. A file that contains only a public key works if the ssh-agent holds the private key.
 func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
-	pub := readPublic(path)
+	pub := a.readPublic(path)
 	if pub != nil {
 		if s := pick(held, pub); s != nil {
 			return s
 		}
 	}
-	b, err := textfile.ReadFile(path, maxKeyFile)
+	b, err := a.read(path)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
 			a.skip("cannot read the key %s: %v", path, err)
@@ -184,7 +233,7 @@ func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 		a.skip("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}
-	s, err := ssh.ParsePrivateKey(b)
+	s, err := ParsePrivateKey(b)
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
@@ -210,9 +259,9 @@ func (a *auth) skip(format string, args ...any) {
 }
 
 // readPublic reads a public key or certificate from the file or from FILE.pub.
-func readPublic(path string) ssh.PublicKey {
+func (a *auth) readPublic(path string) ssh.PublicKey {
 	for _, name := range []string{path, path + ".pub"} {
-		if b, err := textfile.ReadFile(name, maxKeyFile); err == nil {
+		if b, err := a.read(name); err == nil {
 			if pub := parsePublic(b); pub != nil {
 				return pub
 			}
@@ -249,7 +298,7 @@ func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
 	}
 	var out []ssh.Signer
 	for _, f := range files {
-		pub := readPublic(f)
+		pub := a.readPublic(f)
 		cert, ok := pub.(*ssh.Certificate)
 		if !ok {
 			continue

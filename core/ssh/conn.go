@@ -54,6 +54,9 @@ const (
 	// handshakeTimeout is the time limit for authentication. It leaves time to touch a hardware key.
 	handshakeTimeout = 60 * time.Second
 
+	// signalTimeout is how long an operation can delay the exit after a signal.
+	signalTimeout = 2 * time.Second
+
 	keepaliveEvery   = 30 * time.Second
 	keepaliveTimeout = 15 * time.Second
 )
@@ -119,6 +122,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, err
 	}
 	defer peer.Close()
+	defer context.AfterFunc(ctx, peer.Close)() // ends a wait for the ssh-agent
 	c.peer, peer.search, peer.Args = peer, p.search, p.Args
 	login := &sshlogin.Login{Signers: peer.Keys}
 	var keyErr error
@@ -358,6 +362,9 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		_, timeout := keepaliveTimes(c.Config)
+		if errors.Is(context.Cause(ctx), fault.ErrSignal) { // no other command needs the connection
+			timeout = min(timeout, signalTimeout)
+		}
 		timer := time.NewTimer(timeout)
 		defer timer.Stop()
 		select {

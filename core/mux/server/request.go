@@ -183,7 +183,9 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
 		m.Token, m.Warning = tok.Reveal(), warning
 		if err == nil && a.hello.Op == mux.OpStream {
-			far, err = g.dial(ctx, a.hello.Fresh)
+			if far, err = g.dial(ctx, a.hello.Fresh); err == nil {
+				far = &watchedStream{Conn: far, agent: g, client: a}
+			}
 		}
 		return err
 	})

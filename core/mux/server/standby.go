@@ -1,15 +1,19 @@
 package server
 
 import (
+	"io"
+	"net"
+	"sync"
 	"time"
 
+	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/core/ssh"
 )
 
 // A network can drop a connection without telling either end, for example after a sleep or when a
 // NAT mapping expires. Keepalives need up to 45 seconds to notice this. A person should not wait that
 // long, so the server dials a second connection as soon as the first one stays silent after a command
-// has started.
+// has started or has sent input.
 //
 // The second connection replaces the first one only if the first one receives nothing between the start
 // of the command and the end of the new login. A slow command or a slow network therefore never loses
@@ -72,3 +76,54 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 		w.awaited = nil // if the dial has failed, the next command tries again
 	}
 }
+
+// watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a
+// write. A write starts no goroutine, because that would delay the echo of a key.
+type watchedStream struct {
+	net.Conn
+	agent  *agent
+	client *requester
+
+	mu      sync.Mutex
+	used    bool            // the first write has happened; Server.up watches that one
+	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
+}
+
+func (s *watchedStream) Write(p []byte) (int, error) {
+	arrival := s.agent.conn.NextArrival()
+	n, err := s.Conn.Write(p)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.used {
+		if s.arrival == nil {
+			time.AfterFunc(standbyAfter, s.check)
+		}
+		s.arrival = arrival
+	}
+	s.used = true
+	return n, err
+}
+
+func (s *watchedStream) check() {
+	s.mu.Lock()
+	arrival := s.arrival
+	s.arrival = nil
+	s.mu.Unlock()
+	select {
+	case <-arrival:
+		return
+	default:
+	}
+	w, conn := s.agent.sharedConn, s.agent.conn
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.live() == conn && w.clients > 0 && !conn.Uploading() {
+		w.server.expectAnswer(w, conn, s.client)
+	}
+}
+
+// WriteTo lets io.Copy read directly from the stream.
+func (s *watchedStream) WriteTo(w io.Writer) (int64, error) { return socket.Copy(w, s.Conn) }
+
+// CloseWrite closes the writing direction.
+func (s *watchedStream) CloseWrite() error { return closeWrite(s.Conn) }

@@ -1,0 +1,30 @@
+package mux
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+)
+
+func TestFrozenServerIsReported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a real timeout")
+	}
+	path := filepath.Join(t.TempDir(), "s")
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err = (&Server{socket: path}).Call(ctx, Hello{Op: OpToken})
+	if err == nil || !strings.Contains(fault.Of(err).Hint, "--no-mux") {
+		t.Error(err)
+	}
+}
