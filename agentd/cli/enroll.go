@@ -375,7 +375,7 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 	if file == "" {
 		return nil, nil
 	}
-	b, err := durable.ReadPrivate(file, 4<<10)
+	b, err := durable.ReadSecret(file, 4<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}

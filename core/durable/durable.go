@@ -192,18 +192,41 @@ func ownerOf(st fs.FileInfo) int {
 // or to root. Root can also read a file that belongs to the owner of its directory.
 func ReadPrivate(path string, max int64) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if errors.Is(err, syscall.ELOOP) {
+		return nil, fmt.Errorf("%s is a symbolic link, not a regular file", path)
+	}
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+	return readPrivate(f, max, 0)
+}
+
+// ReadSecret is like ReadPrivate, for a file that a person has named. It also accepts a secret that is
+// mounted into a container: the path can be a symbolic link, and the group can read a file of root.
+func ReadSecret(path string, max int64) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return readPrivate(f, max, 0o040)
+}
+
+// readPrivate checks and reads an open file. A file of root can have the mode bits in rootMayGrant.
+func readPrivate(f *os.File, max int64, rootMayGrant fs.FileMode) ([]byte, error) {
 	st, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
+	path, forbidden := f.Name(), fs.FileMode(0o077)
+	if ownerOf(st) == 0 {
+		forbidden &^= rootMayGrant
+	}
 	switch {
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("%s is not a regular file", path)
-	case st.Mode().Perm()&0o077 != 0:
+	case st.Mode().Perm()&forbidden != 0:
 		return nil, fmt.Errorf("%s has mode %04o: %w", path, st.Mode().Perm(), ErrNotPrivate)
 	case !trusted(path, st, os.Geteuid()):
 		return nil, fmt.Errorf("%s belongs to another account: %w", path, ErrNotPrivate)

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/BurntSushi/toml"
 	"github.com/urfave/cli/v2"
@@ -65,6 +67,9 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+		if errors.Is(err, fs.ErrPermission) {
+			return nil, nil, unreadableSettings(d, files[i], err)
+		}
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot read configuration: %w", err)
 		}
@@ -83,6 +88,9 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 		}
 		set("plane", f.Plane)
 		set("ca-pin", f.CAPin)
+		if f.TokenFile != nil && strings.HasPrefix(*f.TokenFile, "~/") && d.home() != "" {
+			*f.TokenFile = filepath.Join(d.home(), (*f.TokenFile)[2:])
+		}
 		set("token-file", f.TokenFile)
 		set("updates", f.Updates)
 		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux} {
@@ -95,6 +103,18 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 		}
 	}
 	return values, from, nil
+}
+
+// unreadableSettings names the file or directory that denies access to a configuration file.
+func unreadableSettings(d Dirs, path string, err error) error {
+	for !Exists(path) && path != "/" {
+		path = filepath.Dir(path)
+	}
+	f := fault.New(fault.Failure, fault.CodeFailure, "cannot read configuration: %w", err)
+	if d.home() != "" && strings.HasPrefix(path, d.home()+"/") {
+		return f.WithHint("if sudo has created %s, run: sudo chown -R %d %s", path, d.UID, command.Quote(path))
+	}
+	return f.WithHint("your account needs read access to %s", path)
 }
 
 // SSHFlags returns the flags of ssh that every command with a HOST argument accepts.
