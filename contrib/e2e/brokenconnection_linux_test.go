@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -120,7 +121,23 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	}
 	t.Cleanup(func() { proxy.Close() })
 	_, port, _ := net.SplitHostPort(proxy.Addr())
-	w.must("fleet", "install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h))
+	install := []string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)}
+
+	// A signal ends an install whose upload has lost its connection.
+	proxy.SetProfile(wan.Profile{UpBytes: 256 << 10})
+	endsAfterSignal(t, w.cmd(t.Context(), "fleet", install...), func() error {
+		w.poll("the upload", func() error {
+			if n := proxy.Forwarded(wan.Up); n < 200<<10 {
+				return fmt.Errorf("%d bytes", n)
+			}
+			return nil
+		})
+		proxy.Forget()
+		return nil
+	})
+	proxy.Reset()
+	proxy.SetProfile(wan.Profile{})
+	w.must("fleet", install...)
 	w.startMux()
 
 	var out, errOut lockedBuffer
@@ -152,6 +169,22 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	in.Close()
 	if err := c.Wait(); err != nil || out.String() != "one\ntwo\nthree\n" {
 		t.Errorf("want the lines one, two and three, got %q: %v: %s", out.String(), err, errOut.String())
+	}
+
+	// A signal is sent again too, and does not wait for a keepalive.
+	for _, how := range []string{"--no-mux", "--no-mux=false"} {
+		var out lockedBuffer
+		c := w.cmd(t.Context(), "fleet", "exec", how, "box", "--", "sh", "-c", "echo go; exec sleep 20")
+		c.Stdout, c.Stderr = &out, &out
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+		w.poll("output", said(&out, "go\n"))
+		proxy.Forget()
+		c.Process.Signal(syscall.SIGTERM)
+		if c.Wait(); c.ProcessState.ExitCode() != 143 {
+			t.Errorf("%s: %v: %s", how, c.ProcessState, out.String())
+		}
 	}
 
 	// A new command does not wait for a keepalive, whose answer alone can take 15 seconds.

@@ -74,6 +74,9 @@ func ParseSigners(b []byte) (Signers, error) {
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
+		if bytes.HasPrefix(line, []byte("---- BEGIN SSH2 PUBLIC KEY")) {
+			return nil, fmt.Errorf("line %d is not a public key in OpenSSH's format; convert the file with ssh-keygen -i -f FILE", n+1)
+		}
 		k, _, _, rest, err := ssh.ParseAuthorizedKey(line)
 		if err != nil || len(bytes.TrimSpace(rest)) > 0 {
 			return nil, fmt.Errorf("line %d is not a public key", n+1)

@@ -39,7 +39,7 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Input()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return secret.Digest{}, fault.Usagef("cannot read the token: %s", err)
+		return secret.Digest{}, fault.Usagef("cannot read the token: %w", err)
 	}
 	t := bytes.TrimRight(line, "\r\n")
 	bad := bytes.ContainsFunc(t, func(r rune) bool { return r <= ' ' || r > '~' })

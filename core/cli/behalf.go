@@ -136,9 +136,9 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 				return errors.New("--" + flag + " is set")
 			}
 		}
-		for _, flag := range []string{"env-file", "token-file"} {
-			if name := c.String(flag); name != "" && !sameEverywhere(c.File(name)) {
-				return errors.New("only the other process can read --" + flag)
+		for _, name := range append(c.StringSlice("env-file"), c.String("token-file")) {
+			if name != "" && !sameEverywhere(c.File(name)) {
+				return errors.New("only the other process can read " + name)
 			}
 		}
 		if cmd.Args != "" && cmd.Args != lsArgs && len(c.Args) == 0 {

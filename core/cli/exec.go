@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -20,7 +20,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )
@@ -51,7 +50,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
 			forwardAgentFlag(), workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
-			&ufcli.StringFlag{Name: "env-file", Usage: envFileUsage},
+			&ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
 			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "continue `SESSION@OFFSET`, which this command started"},
 		), spec.Flags()...),
@@ -222,13 +221,11 @@ func execRequest(c *command.Call) (*wire.SessionRequest, error) {
 	if c.Bool("t") {
 		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}
-	if f := c.String("env-file"); f != "" {
-		if f == "-" && req.Stdin {
-			return nil, fault.Usagef("--env-file - and -i cannot both read standard input")
-		}
-		if err := readEnv(c, f, req.Env); err != nil {
-			return nil, err
-		}
+	if req.Stdin && slices.Contains(c.StringSlice("env-file"), "-") {
+		return nil, fault.Usagef("--env-file - and -i cannot both read standard input")
+	}
+	if err := readEnvFiles(c, req.Env); err != nil {
+		return nil, err
 	}
 	for _, kv := range c.StringSlice("env") {
 		k, v, ok := strings.Cut(kv, "=")
@@ -238,57 +235,6 @@ func execRequest(c *command.Call) (*wire.SessionRequest, error) {
 		req.Env[k] = v
 	}
 	return req, nil
-}
-
-const envFileUsage = "read variables from the K=V lines of `FILE`, or - for standard input; quotes and # after = are part of the value"
-
-// maxEnvFile is the largest file of variables, in bytes.
-const maxEnvFile = 1 << 20
-
-// readEnv adds the variables in a file, or on standard input, to env.
-func readEnv(c *command.Call, name string, env map[string]string) error {
-	if name == "-" {
-		return parseEnv(c.Input(), "standard input", env)
-	}
-	f, err := textfile.Open(c.File(name))
-	if err != nil {
-		return fmt.Errorf("cannot read variables: %w", err)
-	}
-	defer f.Close()
-	return parseEnv(f, name, env)
-}
-
-// parseEnv reads K=V lines. It skips empty lines and lines that start with #. Its errors never
-// quote a line, because the values can be secret. It refuses a file that is too large, because a
-// part of it would be a different environment.
-func parseEnv(r io.Reader, name string, env map[string]string) error {
-	text, err := io.ReadAll(io.LimitReader(r, maxEnvFile+1))
-	if err != nil {
-		return fmt.Errorf("cannot read variables: %w", err)
-	}
-	if len(text) > maxEnvFile {
-		return fault.Usagef("%s: more than %d bytes of variables", name, maxEnvFile)
-	}
-	n := 0
-	for line := range strings.Lines(string(textfile.Decode(text))) {
-		n++
-		line = strings.TrimRight(line, "\r\n")
-		if t := strings.TrimSpace(line); t == "" || t[0] == '#' {
-			continue
-		}
-		if strings.Contains(line, "\x00") { // a variable can contain every other byte
-			return fault.Usagef("%s: line %d: %s", name, n, textfile.ErrEncoding)
-		}
-		k, v, ok := strings.Cut(line, "=")
-		if k = strings.TrimSpace(k); !ok || k == "" {
-			return fault.Usagef("%s: line %d is not K=V", name, n)
-		}
-		if words := strings.Fields(k); len(words) == 2 && words[0] == "export" {
-			k = words[1]
-		}
-		env[k] = v
-	}
-	return nil
 }
 
 func shellCommand(reach Reach) *command.Command {
@@ -349,7 +295,7 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 				}
 				running := s.State == wire.SessionRunning
 				input := running && (c.Bool("i") || command.IsTerminal(c.Stdin))
-				return attached(ctx, o, t, streams{session: &id, input: input, pty: running && s.PTY}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
+				return attached(ctx, o, t, streams{session: &id, input: input, pty: running && s.PTY, hadPTY: s.PTY}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
 					env := map[string]string{}
 					stop, err := forwardAgent(ctx, c, t, a, id, env)
 					if err != nil {
@@ -371,6 +317,7 @@ type streams struct {
 	session *string // the ID of the session, for messages
 	input   bool    // pass standard input to the session
 	pty     bool    // the session has a terminal
+	hadPTY  bool    // the output comes from a terminal, even if the session has ended
 	signals bool    // pass the first interrupt to the command
 }
 
@@ -387,12 +334,16 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 		return err // the interrupt came before the command was started
 	}
 	at := agentclient.Attachment{Stdout: o.Out, Stderr: o.Err, Signals: forward, Terminal: command.IsTerminal(c.Stdout),
-		Notice: connections(c, t),
+		StderrTerminal: command.IsTerminal(c.Stderr), Notice: connections(c, t),
 		Lost: func(from, to int64) {
 			c.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
 		}}
 	if with.input {
 		at.Stdin = c.Stdin
+	}
+	modes := &modeTracker{w: at.Stdout}
+	if at.Terminal && (with.pty || with.hadPTY) {
+		at.Stdout = modes
 	}
 	restore := func() {}
 	if with.pty && command.IsTerminal(c.Stdin) {
@@ -410,7 +361,10 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
-	restore() // before the last messages, because a terminal in raw mode does not return to the left margin
+	restore()                                      // before the last messages, because a terminal in raw mode does not return to the left margin
+	if err != nil || exit.Gone || exit.Code != 0 { // a command that succeeds, such as tput, sets modes on purpose
+		modes.reset()
+	}
 	if unread(err) {
 		c.Notef("fleet: %s: nobody reads the output; the session goes on", t.Name())
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
@@ -422,10 +376,10 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):
-		c.Notef("\nfleet: %s\nto return: fleet attach %s %s", cause, command.Quote(t.Name()), *with.session)
+		c.Notef("\nfleet: %s\nto return: %s", cause, attachLine(c, t, *with.session))
 		return nil
 	case cause != nil:
-		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("fleet attach %s %s returns to it", command.Quote(t.Name()), *with.session)
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("%s returns to it", attachLine(c, t, *with.session))
 	}
 	switch f := fault.Of(err); {
 	case err != nil && f.Code == agentclient.CodeInputLost:
@@ -444,6 +398,15 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 		return &command.Exit{Status: exit.Code}
 	}
 	return nil
+}
+
+// attachLine returns the command that returns to a session.
+func attachLine(c *command.Call, t Target, session string) string {
+	line := "fleet attach "
+	if c.Bool("forward-agent") {
+		line += "-A "
+	}
+	return line + command.Quote(t.Name()) + " " + session
 }
 
 // noProgram is the exit code for a command whose program does not exist, as in a shell.

@@ -54,7 +54,7 @@ func TestParseEnv(t *testing.T) {
 	if want := map[string]string{"A": "1", "B": "a=b ", "C": "", "Z": "z"}; !maps.Equal(env, want) {
 		t.Errorf("%q", env)
 	}
-	for _, text := range []string{"A=1\nsecret", "A=1\n=secret"} {
+	for _, text := range []string{"A=1\nsecret", "A=1\n=secret", "A=1\ndeclare -x B=1", "A=1\n$env:B=1"} {
 		err := parseEnv(strings.NewReader(text), "f", env)
 		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).Exit != fault.Usage {
 			t.Errorf("%q: %v", text, err)

@@ -54,7 +54,11 @@ func hostList(_ context.Context, c *command.Call) error {
 	switch {
 	case c.Bool("jsonl"):
 		for _, l := range all {
-			if err := c.Print(l); err != nil {
+			line := struct {
+				Schema string `json:"schema"`
+				operator.Link
+			}{wire.SchemaLink, l}
+			if err := c.Print(line); err != nil {
 				return err
 			}
 		}

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -75,7 +79,7 @@ command, or 255 if it did not run or fleet itself failed.`,
 			&ufcli.BoolFlag{Name: "alone", Usage: "run only while nothing else runs on the machine"},
 			workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
-			&ufcli.StringFlag{Name: "env-file", Usage: envFileUsage},
+			&ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "i", Usage: "put standard input into the order"},
 			command.DurationFlag("timeout", "end the command after it has run for `D`", 0),
 			command.DurationFlag("expires", "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)", 0),
@@ -133,8 +137,18 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 		if len(o.Input) > wire.MaxOrderInput {
 			return nil, fault.Usagef("standard input is longer than %d KiB, the limit of an order", wire.MaxOrderInput>>10)
 		}
+		if isForeignScript(req.Argv, o.Input) {
+			c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
+		}
 	}
 	return o, nil
+}
+
+// isForeignScript reports whether a shell would run input whose first line is not in the text format of UNIX.
+func isForeignScript(argv []string, input []byte) bool {
+	first := input[:bytes.IndexByte(input, '\n')+1]
+	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
+		!slices.Contains(argv, "-c") && !bytes.Equal(first, textfile.Decode(first))
 }
 
 // onOrder finds the order that the first argument names, and calls f() with it.

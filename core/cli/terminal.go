@@ -34,6 +34,8 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
+	c.AtAbort(func() { term.Restore(fd, state) })
+	at.Terminal = true // the output can reach the terminal through a pipe, as with tee
 	if c.Typing != nil {
 		c.Typing()
 	}
@@ -89,12 +91,18 @@ type escape struct {
 
 const ctrlC = 3
 
+// A terminal sends these reports by itself, so they do not count as typed characters.
+const focusIn, focusOut = "\x1b[I", "\x1b[O"
+
 func (e *escape) Read(p []byte) (int, error) {
 	if len(p) < 2 {
 		return 0, io.ErrShortBuffer
 	}
 	for {
 		n, err := e.r.Read(p[:len(p)/2])
+		if string(p[:n]) == focusIn || string(p[:n]) == focusOut {
+			return n, err
+		}
 		out := make([]byte, 0, 2*n)
 		for _, b := range p[:n] {
 			switch {

@@ -23,7 +23,7 @@ import (
 const maxScript = 1 << 20
 
 func workspaceCommand(reach Reach) *command.Command {
-	envFile := &ufcli.StringFlag{Name: "env-file", Usage: envFileUsage + "; scripts and git get the variables, which are not stored"}
+	envFile := &ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage + "; scripts and git get the variables, which are not stored"}
 	return &command.Command{Name: "workspace", Group: groupReach, Summary: "manage directories with checkouts and scripts",
 		Help: "fleet exec -w runs a command in a workspace. Before that, the machine checks that every checkout exists and has the " +
 			"right origin, and runs the prepare script. If one of these fails, the command does not start. fleet never resets " +
@@ -103,10 +103,8 @@ FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed
 
 func envOf(c *command.Call) (map[string]string, error) {
 	env := map[string]string{}
-	if f := c.String("env-file"); f != "" {
-		if err := readEnv(c, f, env); err != nil {
-			return nil, err
-		}
+	if err := readEnvFiles(c, env); err != nil {
+		return nil, err
 	}
 	for _, value := range env {
 		if textfile.Check(value) != nil {
@@ -132,7 +130,7 @@ func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
 	if slices.Contains(c.StringSlice("bind"), "") {
 		return nil, fault.Usagef("--bind is empty")
 	}
-	if c.String("prepare") == "-" && c.String("env-file") == "-" {
+	if c.String("prepare") == "-" && slices.Contains(c.StringSlice("env-file"), "-") {
 		return nil, fault.Usagef("--prepare - and --env-file - cannot both read standard input")
 	}
 	req := &wire.WorkspaceRequest{Name: c.Arg(1), Root: c.String("root"), Binds: c.StringSlice("bind"), Shell: c.String("shell"), TimeoutS: c.Span("timeout").Seconds()}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"unicode"
@@ -47,15 +48,20 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 		}
 		o := base
 		o.Host, o.Labels = words[0], maps.Clone(base.Labels)
-		if _, err := sshconfig.ParseDestination(o.Host); err != nil {
+		if err := checkHost(o.Host); err != nil {
 			bad(err)
 		} else if hosts[o.Host] > 0 {
 			bad(fmt.Errorf("%s is a duplicate of line %d", o.Host, hosts[o.Host]))
 		}
+		given := map[string]bool{}
 		for _, w := range words[1:] {
+			key, _, _ := strings.Cut(w, "=")
 			if err := setHostOption(&o, w); err != nil {
 				bad(err)
+			} else if given[key] && !strings.EqualFold(key, "fingerprint") {
+				bad(fmt.Errorf("%s is given twice", key))
 			}
+			given[key] = true
 		}
 		if o.Name != "" && names[o.Name] > 0 {
 			bad(fmt.Errorf("line %d has the name %s too", names[o.Name], o.Name))
@@ -82,6 +88,24 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 		return nil, fault.Usagef("the hosts file contains no host")
 	}
 	return out, nil
+}
+
+// checkHost refuses a first word that is no SSH destination, or that comes from another file format.
+func checkHost(word string) error {
+	d, err := sshconfig.ParseDestination(word)
+	switch {
+	case err != nil:
+		return err
+	case strings.ContainsFunc(word, func(c rune) bool { return !unicode.IsPrint(c) }):
+		return fmt.Errorf("%q contains an invisible character", word)
+	case strings.ContainsAny(d.Host, ",="):
+		return fmt.Errorf("%q is not a host: start the line with the host, and separate the options with spaces", word)
+	case word == "["+d.Host+"]":
+		if _, err := netip.ParseAddr(d.Host); err != nil {
+			return fmt.Errorf("%q is not a host: the file has no groups; use label.KEY=VALUE", word)
+		}
+	}
+	return nil
 }
 
 // hostWords splits a line at white space, and removes quotes and the comment. A backslash is an
