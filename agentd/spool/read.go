@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -88,22 +89,23 @@ func (s *Stored) State() State {
 
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Stored) Cursor(from int64) *Cursor {
-	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, int64) { return s.State(), segmentAt(s.segs, at) }}
+	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
 }
 
 // Cursor reads a spool forward. It is not safe for concurrent use.
 type Cursor struct {
 	dir    string
 	at     int64
-	bounds func(at int64) (State, int64) // returns the extent of the spool, and the start of the segment that contains the given offset
+	bounds func(at int64) (State, segment) // returns the extent of the spool, and the segment that contains the given offset
 
 	file   *os.File
-	seg    int64  // start offset of the open segment
-	pos    int64  // position of the next record in the segment file
-	off    int64  // output offset of the next record
-	buf    []byte // bytes of the segment file, beginning at the position pos
-	end    int64  // State.End at the last call of Next
-	bufEnd int64  // State.End when buf was read; bytes beyond it may be a partial record
+	source io.ReaderAt // the file, or the content of a segment in memory
+	seg    int64       // start offset of the open segment
+	pos    int64       // position of the next record in the segment file
+	off    int64       // output offset of the next record
+	buf    []byte      // bytes of the segment file, beginning at the position pos
+	end    int64       // State.End at the last call of Next
+	bufEnd int64       // State.End when buf was read; bytes beyond it may be a partial record
 	skipTo Position
 }
 
@@ -134,7 +136,7 @@ func (c *Cursor) SkipTo(to Position) {
 // further output yet.
 func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 	for {
-		st, start := c.bounds(c.at)
+		st, g := c.bounds(c.at)
 		if c.at >= st.End {
 			return Chunk{}, false, nil
 		}
@@ -144,8 +146,13 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 			c.at = st.Oldest
 			return chunk, true, nil
 		}
-		if c.file == nil || c.seg != start {
-			if err := c.open(start); err != nil {
+		if g.memory != nil {
+			if c.seg != g.start {
+				c.rewind(g.start)
+			}
+			c.source = bytes.NewReader(g.memory)
+		} else if c.file == nil || c.seg != g.start {
+			if err := c.open(g.start); err != nil {
 				if errors.Is(err, os.ErrNotExist) {
 					if now, _ := c.bounds(c.at); now.Oldest > c.at {
 						continue // the segment was deleted in the meantime
@@ -161,13 +168,19 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 	}
 }
 
-func (c *Cursor) open(start int64) error {
+// rewind closes the open segment, and goes to the first record of the segment with the given start.
+func (c *Cursor) rewind(start int64) {
 	c.Close()
+	c.seg, c.pos, c.off, c.buf = start, 0, start, c.buf[:0]
+}
+
+func (c *Cursor) open(start int64) error {
+	c.rewind(start)
 	f, err := os.Open(filepath.Join(c.dir, fmt.Sprintf("%016x%s", start, suffix)))
 	if err != nil {
 		return err
 	}
-	c.file, c.seg, c.pos, c.off, c.buf = f, start, 0, start, c.buf[:0]
+	c.file, c.source = f, f
 	return nil
 }
 
@@ -210,7 +223,7 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 		c.buf = append(make([]byte, 0, 2*MaxRecord), c.buf...)
 	}
 	full := c.buf[:cap(c.buf)]
-	m, err := c.file.ReadAt(full, c.pos)
+	m, err := c.source.ReadAt(full, c.pos)
 	c.bufEnd = c.end
 	c.buf = full[:m]
 	if m >= n {

@@ -11,7 +11,7 @@
 // The invariant is that every byte below End is completely on disk, because End advances
 // only after the write has succeeded. A crash or a full disk can leave a partial record, but
 // only at End. Cursors never read beyond End, and Open ignores a partial record at the end
-// of the last segment.
+// of the last segment. The one exception is a disk that cannot be written: see memory.go.
 //
 // Records are not synced to disk. The spool has to survive the end of any process, but not a
 // power failure, which ends the session anyway.
@@ -70,6 +70,8 @@ type segment struct {
 	start int64 // output offset of its first byte
 	end   int64 // output offset after its last byte
 	disk  int64 // length of the file in bytes
+
+	memory []byte // the content, while the segment has no file
 }
 
 // Spool is the writing side of a spool. It is safe for concurrent use.
@@ -90,6 +92,7 @@ type Spool struct {
 	closed  bool
 	stop    chan struct{}
 	broken  time.Time // when writes began to fail; zero after a success
+	stale   []string  // files of dropped segments that could not be removed
 }
 
 // Create creates an empty spool in dir, which must not exist yet. The spool uses at most `limit`
@@ -130,8 +133,8 @@ type Position struct {
 // with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow the
 // header. Record returns how many records it has stored, and the end of the last one.
 //
-// Record waits until there is room for the first record. There is no room while the disk is full, or while
-// the limit is reached and Record is not allowed to delete old output. Close ends the wait with ErrClosed.
+// Record waits until there is room for the first record. There is no room while the limit for the disk or
+// for memory is reached and Record is not allowed to delete old output. Close ends the wait with ErrClosed.
 // Record does not wait for room for the other records. It returns instead, so that the caller can deliver
 // what is stored.
 func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
@@ -172,7 +175,7 @@ func (s *Spool) record(rec []byte) (Position, error) {
 			return s.position(), nil
 		}
 		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does
-		// not help, the new output is discarded. If s.drop is false, the command waits. If the
+		// not help, the new output is discarded. If s.drop is false, it stays in memory. If the
 		// session's directory was removed, its output is discarded.
 		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		removed := errors.Is(err, fs.ErrNotExist)
@@ -188,6 +191,8 @@ func (s *Spool) record(rec []byte) (Position, error) {
 			s.lost += int64(len(rec) - Room)
 			s.end += int64(len(rec) - Room)
 			return Position{Offset: -1}, nil
+		case s.keepInMemory(rec):
+			return s.position(), nil
 		default:
 			s.wait(retryInterval)
 		}
@@ -259,9 +264,12 @@ func (s *Spool) dropOldest() {
 	if len(s.segs) == 1 {
 		s.closeFile()
 	}
+	s.segs[0].memory = nil
 	s.segs = s.segs[1:]
 	s.lost += g.end - max(g.start, min(s.acked, g.end))
-	os.Remove(s.path(g.start))
+	if g.memory == nil && !remove(s.path(g.start)) {
+		s.stale = append(s.stale, s.path(g.start))
+	}
 }
 
 func (s *Spool) closeFile() {
@@ -279,6 +287,9 @@ func (s *Spool) path(start int64) string {
 }
 
 func (s *Spool) write(rec []byte) error {
+	if err := s.save(); err != nil {
+		return err
+	}
 	if s.file == nil || s.segs[len(s.segs)-1].disk >= s.segSize {
 		f, err := os.OpenFile(s.path(s.end), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
@@ -366,7 +377,7 @@ func (s *Spool) State() State {
 
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Spool) Cursor(from int64) *Cursor {
-	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, int64) {
+	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, segment) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		st := State{Oldest: s.end, End: s.end}
@@ -377,12 +388,12 @@ func (s *Spool) Cursor(from int64) *Cursor {
 	}}
 }
 
-// segmentAt returns the start of the segment that contains the byte at the given offset, or -1 if
+// segmentAt returns the segment that contains the byte at the given offset. Its start is -1 if
 // there is none. The segments must not change during the call.
-func segmentAt(segs []segment, at int64) int64 {
+func segmentAt(segs []segment, at int64) segment {
 	i := sort.Search(len(segs), func(i int) bool { return segs[i].end > at })
 	if i == len(segs) {
-		return -1
+		return segment{start: -1}
 	}
-	return segs[i].start
+	return segs[i]
 }

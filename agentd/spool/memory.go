@@ -1,0 +1,82 @@
+package spool
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// People need the output of their commands to repair a disk that is full or read-only. A spool that
+// must not lose output therefore continues in memory when a write fails.
+//
+// The segments in memory are always the newest ones. They are saved, the oldest first, before any
+// later output goes to the disk, so the files never have a gap. A segment in memory only grows at its
+// end, so a cursor can read its earlier content without the mutex.
+
+// memorySegment is the size at which a segment in memory is complete, in bytes.
+const memorySegment = 64 << 10
+
+// inMemory returns the segments that have no file.
+func (s *Spool) inMemory() []segment {
+	i := len(s.segs)
+	for i > 0 && s.segs[i-1].memory != nil {
+		i--
+	}
+	return s.segs[i:]
+}
+
+// keepInMemory appends a record to the segments in memory. They hold a little more than a client
+// receives between two acknowledgements. At this limit, keepInMemory deletes acknowledged output. It
+// returns false if that does not make room.
+func (s *Spool) keepInMemory(rec []byte) bool {
+	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckEvery()+4*memorySegment; m = s.inMemory() {
+		if s.segs[0].end > s.acked {
+			return false
+		}
+		s.dropOldest()
+	}
+	if m := s.inMemory(); len(m) == 0 || m[len(m)-1].disk >= memorySegment {
+		s.closeFile()
+		s.segs = append(s.segs, segment{start: s.end})
+	}
+	s.end += int64(len(rec) - headerLen)
+	g := &s.segs[len(s.segs)-1]
+	g.memory = append(g.memory, rec...)
+	g.disk, g.end = int64(len(g.memory)), s.end
+	return true
+}
+
+// save moves the segments in memory to files.
+func (s *Spool) save() error {
+	s.stale = slices.DeleteFunc(s.stale, remove)
+	m := s.inMemory()
+	for i := range m {
+		if err := os.WriteFile(s.path(m[i].start), m[i].memory, 0o600); err != nil {
+			os.Remove(s.path(m[i].start))
+			return err
+		}
+		m[i].memory = nil
+	}
+	return nil
+}
+
+// Save moves the output that is only in memory to the disk, where Open finds it. To make room, Save
+// deletes acknowledged output. After Drop, it deletes any output, and always succeeds.
+func (s *Spool) Save() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for {
+		err := s.save()
+		if err == nil || !s.drop && s.segs[0].end > s.acked {
+			return err
+		}
+		s.dropOldest()
+	}
+}
+
+// remove removes a file, and reports whether the file is gone.
+func remove(path string) bool {
+	err := os.Remove(path)
+	return err == nil || errors.Is(err, fs.ErrNotExist)
+}
