@@ -99,36 +99,17 @@ func TestFullDiskIsReportedUntilItHasSpace(t *testing.T) { // R21, R29, R30
 	})
 }
 
-func TestFullDiskPausesSessionWithoutLoss(t *testing.T) { // R34
+func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 	m := onSmallDisk(t)
 	p, doc := fakeplane.Start(t)
 	m.install(doc)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
 	got := &output{}
-	done := make(chan error, 1)
-	go func() {
-		_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
-		if err == nil && exit.Code != 0 {
-			err = fmt.Errorf("exit %+v", exit)
-		}
-		done <- err
-	}()
-	// The spool's limit is above the disk's size, so the disk is full first.
-	m.waitFor("the disk to be full", func() bool {
-		var st syscall.Statfs_t
-		return syscall.Statfs(m.data, &st) == nil && st.Bavail < 16
-	})
-	select {
-	case err := <-done:
-		t.Fatal("the session ended on a full disk", err)
-	default:
-	}
-	if err := syscall.Mount("tmpfs", m.data, "tmpfs", syscall.MS_REMOUNT, "size=64m,mode=0700"); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-done; err != nil {
-		t.Fatal(err)
+	// The output is larger than the disk, and smaller than the spool's limit.
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
+	if err != nil || exit.Code != 0 {
+		t.Fatal(exit, err)
 	}
 	var want bytes.Buffer
 	for i := range 2_000_000 {
@@ -196,5 +177,19 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 	}
 	if l, _ := filepath.Glob(m.data + "/.fleet-tmp-*"); len(l) != 0 {
 		t.Errorf("left: %v", l)
+	}
+}
+
+func TestWorkspaceIsRemovedFromFullDisk(t *testing.T) {
+	m := onSmallDisk(t)
+	_, doc := fakeplane.Start(t)
+	m.install(doc)
+	m.start()
+	if _, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "big", Cleanup: "echo ran >" + m.root + "/cleanup"}); err != nil {
+		t.Fatal(err)
+	}
+	m.fill()
+	if _, err := m.client().RemoveWorkspace(ctx(t), "big", wire.WorkspaceRemoval{}); err != nil || read(t, m.root+"/cleanup") != "ran\n" {
+		t.Errorf("the removal failed, or ran no script: %v", err)
 	}
 }

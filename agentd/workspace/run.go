@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/wire"
 )
@@ -134,19 +135,31 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 	if err := executable(r.Shell); err != nil {
 		return "", &wire.Refusal{Code: wire.CodeToolMissing, Msg: fmt.Sprintf("cannot run the workspace's shell: %v", err)}
 	}
-	f, err := os.CreateTemp(filepath.Join(m.Dir, recordsDir), "."+what+"-*") // CreateTemp gives the file mode 0600
+	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
+	if err != nil && installation.CheckPrivate(m.Run) == nil {
+		file, err = writeScript(m.Run, what, text)
+	}
 	if err != nil {
 		return "", fmt.Errorf("cannot write the script: %w", err)
 	}
-	defer os.Remove(f.Name())
-	_, err = f.WriteString(text)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return "", fmt.Errorf("cannot write the script: %w", err)
-	}
+	defer os.Remove(file)
 	live, _ := ctx.Value(outputKey{}).(io.Writer)
-	_, tail, err = run(ctx, command{live: live, argv: []string{r.Shell, f.Name()}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
+	_, tail, err = run(ctx, command{live: live, argv: []string{r.Shell, file}, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
 	return tail, err
+}
+
+// writeScript writes a script to a new file in dir, and returns the path of the file.
+func writeScript(dir, what, text string) (string, error) {
+	f, err := os.CreateTemp(dir, "."+what+"-*") // CreateTemp gives the file mode 0600
+	if err != nil {
+		return "", err
+	}
+	_, err = f.WriteString(text)
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(f.Name())
+	}
+	return f.Name(), err
 }
 
 // environ returns the environment of scripts and git: the environment of a session, the variables

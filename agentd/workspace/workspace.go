@@ -10,7 +10,7 @@
 //   - No workspace is inside another one.
 //   - Only Remove deletes a workspace, and never while a session runs or starts in it. If a removal
 //     is interrupted, the next one continues it: the record is deleted last, and says whether the
-//     cleanup script has already run.
+//     cleanup script has already run. On a full disk, the record cannot say so.
 //   - The environment that a caller passes is used only while scripts and git run. It is never
 //     written to a file or passed as an argument.
 //
@@ -57,6 +57,7 @@ const (
 // Manager manages the workspaces of one account. It is safe for concurrent use.
 type Manager struct {
 	Dir     string // DATA/workspaces
+	Run     string // the runtime directory, which holds running scripts if Dir cannot be written
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int // umask of the account, which can differ from agentd's own
@@ -142,6 +143,13 @@ func (m *Manager) load(name string) (*record, error) {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil || r.Name != name || !filepath.IsAbs(r.Path) {
 		return nil, errors.New("cannot read the workspace record: it is damaged")
+	}
+	// The default directory moves with the data directory, for example to a new home.
+	usual := filepath.Join(m.Dir, name)
+	if strings.HasSuffix(r.Path, filepath.Join("/", filepath.Base(filepath.Dir(m.Dir)), filepath.Base(m.Dir), name)) {
+		if _, err := os.Lstat(usual); err == nil {
+			r.Path = usual
+		}
 	}
 	return &r, nil
 }
@@ -489,7 +497,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 			}
 		}
 		r.Cleaned = true
-		if err := m.save(r); err != nil {
+		if err := m.save(r); err != nil && !wire.DiskFull(err) { // the removal makes room
 			return nil, err
 		}
 	}
