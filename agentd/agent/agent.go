@@ -1,7 +1,8 @@
 // Package agent connects the parts of agentd and decides when it exits.
 //
 // agentd exits only after an explicit stop, for a restart or update that hands over
-// to another program, to get new groups (see AwaitsGroups), or on a signal (R29).
+// to another program, to get new groups (see AwaitsGroups), on a signal, or if a new
+// installation has replaced its data directory (R29).
 // A refusal from the plane, an error, a full disk, a missing network or a missing socket directory
 // never makes it exit. It reports such a state and tries again.
 //
@@ -97,6 +98,8 @@ type Agent struct {
 	started  time.Time
 	programs string // directory of agentd, agentd-shim and agentd-probes
 
+	lockFile, lockedDir *os.File // nil without a lock; see replaced
+
 	store       *credential.Store
 	certs       *certificate.Store
 	loop        atomic.Pointer[check.Loop]
@@ -111,6 +114,7 @@ type Agent struct {
 	draining    atomic.Bool
 	latched     atomic.Bool
 	sockErr     atomic.Pointer[string]
+	unwritable  atomic.Pointer[wire.Blocker] // see diskBlocker
 	loopErr     atomic.Pointer[string]
 	proxy       atomic.Pointer[proxyState]
 	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
@@ -129,7 +133,7 @@ type Agent struct {
 
 // action is a request to the main loop in Run.
 type action struct {
-	kind   string // actionStop, actionStart or actionRestart
+	kind   string // actionStop, actionStart, actionRestart or actionLeave
 	reason string
 	trial  Trial
 	signal bool // a signal asks for the stop, so the process must exit
@@ -139,6 +143,7 @@ const (
 	actionStop    = "stop"
 	actionStart   = "start"
 	actionRestart = "restart"
+	actionLeave   = "leave" // see replaced
 )
 
 // ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that
@@ -210,6 +215,13 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.notify(daemon.SdNotifyWatchdog)
 			continue
 		case <-recheck.C:
+			if a.replaced() {
+				next = action{kind: actionLeave}
+				break
+			}
+			if a.unwritable.Load() != nil {
+				a.probes.Soon() // each run tries a write
+			}
 			a.capacity.Soon()
 			a.probes.Recheck()
 			latch.Stop(a.Dirs).Persist()
@@ -230,6 +242,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		case next = <-a.actions:
 		}
 		switch next.kind {
+		case actionLeave:
+			a.pauseOrders()
+			checks.end() // a last check could use the credential of the new installation
+			return errReplaced
 		case actionStart:
 			if a.latched.Swap(false) {
 				checks = a.startChecks()
@@ -284,7 +300,9 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 		case err == nil:
 			f.Truncate(0)
 			fmt.Fprintf(f, "%d\n", os.Getpid())
-			return func() { f.Close() }, nil
+			a.lockFile = f
+			a.lockedDir, _ = os.Open(a.Dirs.Data) // while it is open, no new directory gets its inode number
+			return func() { f.Close(); a.lockedDir.Close() }, nil
 		case errors.Is(err, syscall.EINTR):
 			continue
 		case !errors.Is(err, syscall.EWOULDBLOCK):
@@ -345,7 +363,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted}
-	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
+	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
@@ -393,11 +411,14 @@ func (a *Agent) findings() []wire.Blocker {
 	if f := a.sessions.Unusable(); f != nil {
 		out = append(out, *f)
 	}
+	if b := a.unwritable.Load(); b != nil {
+		out = append(out, *b)
+	}
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {
-		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory")
+		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
 	if keys, err := signers.List(a.Dirs.Data); err != nil {
 		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install --signers FILE")
@@ -430,7 +451,9 @@ func (a *Agent) writeFacts() {
 	if err != nil {
 		return
 	}
-	if err := durable.WriteFile(filepath.Join(a.Dirs.Data, place.FactsFile), append(b, '\n'), 0o600); err != nil {
+	err = durable.WriteFile(filepath.Join(a.Dirs.Data, place.FactsFile), append(b, '\n'), 0o600)
+	a.unwritable.Store(diskBlocker(a.Dirs.Data, err))
+	if err != nil {
 		a.Log.Warn("cannot save the clock offset for the probes", "error", err)
 	}
 	// Return unused memory to the operating system, because agentd is idle most of the time.

@@ -51,13 +51,20 @@ func (a *Agent) startChecks() *checks {
 	return c
 }
 
+// end ends the loop.
+func (c *checks) end() {
+	if c != nil {
+		c.cancel()
+		<-c.done
+	}
+}
+
 // stop ends the loop and sends the last check.
 func (c *checks) stop(log hclog.Logger, reason string) {
 	if c == nil {
 		return
 	}
-	c.cancel()
-	<-c.done
+	c.end()
 	if err := c.loop.Last(reason); err != nil {
 		log.Warn("cannot report the stop to the plane", "error", err)
 	}

@@ -327,6 +327,10 @@ func (a *Agent) Probe(ctx context.Context) error {
 
 // Reload reads the credential files and the proxy setting again, and makes a check.
 func (a *Agent) Reload() {
+	if a.replaced() {
+		a.send(action{kind: actionLeave})
+		return
+	}
 	a.loadProxy()
 	a.store.Reload()
 	a.certs.Reload()

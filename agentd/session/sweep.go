@@ -55,7 +55,10 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		m.Log.Warn("cannot delete old sessions", "error", err)
 		return
 	}
-	m.sweepFailed()
+	m.sweepFailed(m.Dir)
+	if m.usesReserve() {
+		m.sweepFailed(m.reserveDir())
+	}
 	type ended struct {
 		id   string
 		at   time.Time
@@ -101,8 +104,8 @@ func (m *Manager) sweep(now time.Time, free int64) {
 }
 
 // sweepFailed removes the directories of failed starts that a crashed agentd left behind.
-func (m *Manager) sweepFailed() {
-	left, err := filepath.Glob(filepath.Join(m.Dir, "s_*"+failedSuffix))
+func (m *Manager) sweepFailed(parent string) {
+	left, err := filepath.Glob(filepath.Join(parent, "s_*"+failedSuffix))
 	if err != nil {
 		return
 	}

@@ -61,6 +61,13 @@ claim() {
 	rm -f "$mine"
 }
 
+# owner fails if the data directory was deleted and installed again. The files there then
+# belong to another supervisor. A missing directory may only be unmounted.
+owner() {
+	[ -d "${latch%/*}" ] || return 0
+	read -r pid token 2>/dev/null <"$state.pid" && [ "$pid" = $$ ]
+}
+
 pause() { # a sleep that a signal ends
 	sleep "$1" &
 	wait $!
@@ -90,6 +97,7 @@ supervise() {
 			code=$?
 		done
 		child=
+		owner || exit 0
 		rm -f "$state.child"
 		echo "$code" >"$state.exit"
 		[ "$code" -ne 0 ] || break
@@ -98,6 +106,7 @@ supervise() {
 		pause "$delay"
 		delay=$((delay * 2))
 		[ "$delay" -le 60 ] || delay=60
+		owner || exit 0
 	done
 	rm -f "$state.pid"
 }
