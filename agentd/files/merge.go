@@ -86,8 +86,9 @@ type member struct {
 }
 
 // parseObject parses a JSON object and keeps the order of its members. If a key occurs more than
-// once, its last value is used.
+// once, its last value is used. A byte order mark is ignored (RFC 8259, section 8.1).
 func parseObject(b []byte) ([]member, error) {
+	b = bytes.TrimPrefix(b, []byte("\ufeff"))
 	if !utf8.Valid(b) {
 		return nil, errors.New("invalid UTF-8")
 	}

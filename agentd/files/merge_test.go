@@ -1,0 +1,9 @@
+package files
+
+import "testing"
+
+func TestMergeIgnoresByteOrderMark(t *testing.T) {
+	if got, err := parseObject([]byte("\ufeff{\"a\":1}\r\n")); err != nil || len(got) != 1 {
+		t.Error(got, err)
+	}
+}
