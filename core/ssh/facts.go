@@ -236,6 +236,9 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 func parseID(s string) (uid int, name string) {
 	number, rest, _ := strings.Cut(strings.TrimPrefix(s, "uid="), "(")
 	name, _, ok := strings.Cut(rest, ")")
+	if bare, _, nameless := strings.Cut(number, " gid="); nameless { // as with docker run --user
+		number, name, ok = bare, bare, true
+	}
 	n, err := strconv.Atoi(number)
 	if err != nil || !ok || n < 0 {
 		return -1, ""

@@ -131,10 +131,10 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		return wire.Registered{}, err
 	}
 	defer m.Close()
-	if o.check {
-		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, nil
-	}
 	h.F.ServiceManager = m.Description().Name
+	if o.check {
+		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, Spec(o.dirs, o.scope, h.F.User))
+	}
 	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write}
 	if err := s.SettleName(ctx, h, record); err != nil {
 		return wire.Registered{}, err

@@ -7,6 +7,7 @@ package localhost
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"os/user"
 	"path"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -43,8 +45,10 @@ func Gather() (sdk.Facts, error) {
 		Privilege: sdk.PrivilegeNone, Phase: sdk.PhaseResident,
 	}
 	u, err := user.Current()
-	if err != nil {
-		return f, fmt.Errorf("cannot find the current account: %w", err)
+	if err != nil { // the account is not in /etc/passwd, and USER or HOME is not set
+		if u = (&user.User{Username: accountName(), HomeDir: os.Getenv("HOME")}); u.HomeDir == "" {
+			return f, errors.New("cannot find the account's home directory: HOME is not set")
+		}
 	}
 	f.User, f.Home = u.Username, u.HomeDir
 	if f.UID == 0 {
@@ -56,6 +60,15 @@ func Gather() (sdk.Facts, error) {
 		f.Init = "launchd"
 	}
 	return f, nil
+}
+
+// accountName asks id(1), which also knows the accounts of directory services. For an account without
+// a name, it returns the user ID.
+func accountName() string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, "id", "-un").Output()
+	return cmp.Or(strings.TrimSpace(string(out)), strconv.Itoa(os.Geteuid()))
 }
 
 func osRelease() map[string]string {

@@ -161,10 +161,14 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 			why = "crontab -l failed: " + oneLine(string(r.Stderr))
 		}
 	}
+	remedy := "set up crontab and a cron daemon for the account, then run fleet install again"
+	if strings.ContainsAny(f.DataDir, `%\`) {
+		why, remedy = "a crontab cannot contain a path with % or a backslash", "run fleet start after each reboot, or install with another service manager"
+	}
 	return []sdk.Finding{{
 		Code: NotAtBoot, Severity: sdk.SeverityWarn,
 		Detail: "the agent does not start after a reboot: " + why,
-		Remedy: "set up crontab and a cron daemon for the account, then run fleet install again",
+		Remedy: remedy,
 	}}, nil
 }
 

@@ -146,7 +146,11 @@ func check(s sdk.Spec) error {
 	if s.Scope != sdk.ScopeUser && s.Scope != sdk.ScopeSystem {
 		return bad("scope %q", s.Scope)
 	}
-	for _, n := range []string{s.Name, s.User} {
+	inLabel := []string{s.Name}
+	if s.Scope == sdk.ScopeSystem {
+		inLabel = append(inLabel, s.User)
+	}
+	for _, n := range inLabel {
 		if n == "" || len(n) > 63 || strings.HasPrefix(n, ".") || strings.HasPrefix(n, "-") || strings.ContainsFunc(n, func(c rune) bool {
 			return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._-", c))
 		}) {

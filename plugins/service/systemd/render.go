@@ -69,7 +69,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("TimeoutStartSec=%d", wholeSeconds(s.StartTimeout, 90))
 	line("TimeoutStopSec=%d", wholeSeconds(s.StopTimeout, 30))
 	if s.Scope == sdk.ScopeSystem {
-		line("User=%s", specifiers(s.User))
+		line("User=%s", unitUser(f, s))
 		if dir, ok := strings.CutPrefix(s.RuntimeDir, "/run/"); ok {
 			line("RuntimeDirectory=%s", quote(dir))
 			line("RuntimeDirectoryMode=0700")
@@ -97,6 +97,15 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}
 	return out, nil
+}
+
+// unitUser returns the value of User=. It is the user ID for a name that has only digits, which
+// systemd would read as another ID, and for a name with a space, which older versions refuse.
+func unitUser(f sdk.Facts, s sdk.Spec) string {
+	if s.User == f.User && (strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")) {
+		return fmt.Sprint(f.UID)
+	}
+	return specifiers(s.User)
 }
 
 // local returns a systemctl command that the account can run on the machine.
@@ -164,7 +173,7 @@ func check(s sdk.Spec) error {
 
 // checkUser refuses account names that could be a path or an option.
 func checkUser(u string) error {
-	if u == "" || u == "." || u == ".." || strings.HasPrefix(u, "-") || strings.ContainsAny(u, "/ \t") || !expressible(u) || len(u) > 255 {
+	if u == "" || u == "." || u == ".." || strings.HasPrefix(u, "-") || strings.Contains(u, "/") || u != strings.TrimSpace(u) || !expressible(u) || len(u) > 255 {
 		return fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, u)
 	}
 	return nil

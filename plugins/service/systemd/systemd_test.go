@@ -361,3 +361,14 @@ func FuzzStatus(f *testing.F) {
 		}
 	})
 }
+
+func TestUnitNamesUnusualAccountByID(t *testing.T) {
+	for name, want := range map[string]string{"kim lee": "2001", "1234": "2001", "1a2": "1a2"} {
+		s := example()
+		s.Scope, s.User = sdk.ScopeSystem, name
+		r, err := Manager{}.Render(t.Context(), sdk.Facts{User: name, UID: 2001}, s)
+		if err != nil || !strings.Contains(string(r.Files[0].Content), "\nUser="+want+"\n") {
+			t.Errorf("%s: %+v, %v", name, r, err)
+		}
+	}
+}
