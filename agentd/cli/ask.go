@@ -96,12 +96,17 @@ func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs) error {
 		return fault.Usagef("revoke needs --all; single tokens cannot be revoked")
 	}
 	var n struct {
-		Revoked int `json:"revoked"`
+		Schema  string `json:"schema"`
+		Revoked int    `json:"revoked"`
 	}
 	if err := newLocal(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
 		return err
 	}
-	c.Notef("%d tokens revoked", n.Revoked)
+	if c.WantsJSON() {
+		n.Schema = "fleet.tokens-revoked/v1"
+		return c.Print(n)
+	}
+	c.Notef("tokens revoked: %d", n.Revoked)
 	return nil
 }
 

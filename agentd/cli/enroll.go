@@ -24,7 +24,6 @@ import (
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
-	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
@@ -94,7 +93,7 @@ type enrolling struct {
 	account  account.Account
 	signers  artifact.Signers
 	proxy    proxyPlan
-	deleted  string // ID of the installed machine if the plane reports it as deleted, otherwise ""
+	deleted  string // ID of the installed machine if the plane no longer has it, otherwise ""
 	doc      enrollDoc
 }
 
@@ -125,19 +124,22 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 		return err
 	}
 	e.proxy = planProxy(ctx, c, e.dirs, choice)
-	if machine != "" && e.askWhetherDeleted(ctx) {
-		e.Notef("the plane has deleted %s, so this machine needs a new approval", machine)
-		machine, e.deleted = "", machine
-	}
-	signers, err := e.readSigners(machine != "")
-	if err != nil {
-		return err
-	}
 	roots := planeclient.SystemRoots
 	if pin := c.String("ca-pin"); pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
 			return e.proxy.advise(err)
 		}
+	}
+	if machine != "" {
+		if gone, err := e.goneFromPlane(ctx, machine, roots); err != nil {
+			return err
+		} else if gone {
+			machine, e.deleted = "", machine
+		}
+	}
+	signers, err := e.readSigners(machine != "")
+	if err != nil {
+		return err
 	}
 	unlock, err := e.lock()
 	if err != nil {
@@ -191,36 +193,6 @@ func (e *enrolling) printResult() error {
 	return nil
 }
 
-// locate finds the directories of the installation.
-func (e *enrolling) locate() error {
-	e.scope = place.User
-	if e.account.UID == 0 {
-		e.scope = place.System // root's user-scope services might run only while root is logged in
-	}
-	var err error
-	if d := e.String("data"); d != "" {
-		if e.dirs.Data, err = filepath.Abs(d); err != nil {
-			return err
-		}
-		e.dirs.Runtime = filepath.Join(e.dirs.Data, "run")
-	} else {
-		f := installation.Local(e.account, e.Getenv)
-		f.Scope = e.scope
-		if e.dirs, err = installation.Resolve(f); err != nil {
-			return err
-		}
-	}
-	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
-		e.dirs.Runtime = rec.RuntimeDir // the installed agent and its sessions have their sockets there
-	}
-	if r := e.String("runtime"); r != "" {
-		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
-			return err
-		}
-	}
-	return makeData(e.dirs.Data)
-}
-
 // artifactSigners returns the path of the key file that verifies artifacts. It defaults to the file that an
 // earlier install stored.
 func (e *enrolling) artifactSigners() string {
@@ -254,10 +226,11 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 // stores, or nil if the flag is not set. An admitted machine ignores --initial-signers, so that
 // a bundle neither removes a key that was added later nor restores a key that was removed.
 func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
-	file := e.String("signers")
-	if file == "" && !admitted {
-		file = e.String("initial-signers")
+	flag := "signers"
+	if e.String(flag) == "" && !admitted {
+		flag = "initial-signers"
 	}
+	file := e.String(flag)
 	if file == "" {
 		return nil, nil
 	}
@@ -267,10 +240,10 @@ func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	}
 	keys, err := artifact.ParseSigners(b)
 	if err != nil {
-		return nil, fault.Usagef("--signers: %s: %s", file, err)
+		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
 	}
 	if len(keys) == 0 {
-		return nil, fault.Usagef("--signers: %s contains no public key", file)
+		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
 	return keys.Format(), nil
 }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -27,19 +28,23 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 		WithHint("to leave that plane, run the same command with --replace")
 }
 
-// askWhetherDeleted asks the plane whether the installed machine was deleted. The local state may not show a
-// deletion yet: a running agent needs two checks to confirm it (R22), and a stopped agent makes none. One
-// answer is enough here, because the old credential is kept until a person approves a new one.
-func (e *enrolling) askWhetherDeleted(ctx context.Context) bool {
+// goneFromPlane reports whether the plane at the stored URL no longer has the installed machine. Either the
+// plane has deleted the machine, or a new plane with other roots has the URL. Leaving the former plane needs
+// --replace. `roots` is the root that the plane has just presented, or planeclient.SystemRoots.
+//
+// The local state may not show a deletion yet: a running agent needs two checks to confirm it (R22), and a
+// stopped agent makes none. One answer is enough here, because the old credential is kept until a person
+// approves a new one.
+func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (bool, error) {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	p, gate := creds.Plane()
 	cred, ok := creds.Present()
 	if p == nil || !ok {
-		return false
+		return false, nil
 	}
 	client, err := plane.New(*p, gate, *e.proxy.setting())
 	if err != nil {
-		return false
+		return false, nil
 	}
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -48,5 +53,17 @@ func (e *enrolling) askWhetherDeleted(ctx context.Context) bool {
 	// request instead.
 	_, _, err = client.Material(ctx, cred, wire.MaterialURL, 1)
 	var r *plane.Refusal
-	return errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine
+	switch {
+	case errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine:
+		e.Notef("the plane has deleted %s, so this machine needs a new approval", machine)
+		return true, nil
+	case err == nil || r != nil: // the stored roots have verified the plane
+		return false, nil
+	case roots == planeclient.SystemRoots || planeclient.HasRoot(p.RootsPEM, roots):
+		return false, nil
+	case e.Bool("replace"):
+		return true, nil
+	}
+	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but another root certificate", machine).
+		WithHint("if the plane was set up anew, run the same command with --replace")
 }

@@ -54,7 +54,7 @@ func addSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 	if err != nil {
 		return err
 	}
-	c.Notef("%d keys added", len(added))
+	c.Notef("keys added: %d", len(added))
 	return nil
 }
 

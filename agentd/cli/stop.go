@@ -135,9 +135,28 @@ func errStopped() error {
 	return fault.New(fault.Refused, "stopped", "the agent was stopped by a person").WithHint("run agentd start on the machine, or fleet start on a workstation")
 }
 
+const reinstallHint = "to repair the service, run fleet install or the bundle again; the machine keeps its ID"
+
+// startAsRoot returns the command with which root starts a system service, or nil if it is unknown.
+func startAsRoot(rec *wire.ServiceRecord) []string {
+	if rec.Scope != place.System {
+		return nil
+	}
+	return map[string][]string{
+		"systemd": {"systemctl", "start", rec.Unit},
+		"launchd": {"launchctl", "kickstart", "system/" + rec.Unit},
+	}[rec.Manager]
+}
+
 // startService runs the start command from the service record.
 func startService(ctx context.Context, d place.Dirs) error {
 	rec, err := installation.ReadService(d.Data)
+	hint := reinstallHint
+	if err == nil && len(rec.Start) == 0 {
+		if argv := startAsRoot(rec); argv != nil {
+			rec.Start, hint = append([]string{"sudo", "-n"}, argv...), "run on the machine: sudo "+command.Quote(argv...)
+		}
+	}
 	if err != nil || len(rec.Start) == 0 {
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
 			WithHint("start the agent with its service manager, or install the machine again")
@@ -153,7 +172,8 @@ func startService(ctx context.Context, d place.Dirs) error {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("XDG_RUNTIME_DIR=/run/user/%d", os.Getuid()))
 	}
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(rec.Start, " "), err, strings.TrimSpace(out.String()))
+		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(rec.Start, " "), err, strings.TrimSpace(out.String())).
+			WithHint("%s", hint)
 	}
 	return nil
 }
@@ -171,7 +191,7 @@ func awaitAnswer(ctx context.Context, d place.Dirs, mint *local) error {
 			return nil
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd does not answer: %w", err)
+			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd does not answer: %w", err).WithHint(reinstallHint)
 		}
 		select {
 		case <-ctx.Done():

@@ -15,9 +15,11 @@ import (
 )
 
 // secondPlane starts another plane in the lab, with an operator of its own.
-func (w *world) secondPlane() *world {
+func (w *world) secondPlane() *world { return w.secondPlaneAt("8444") }
+
+func (w *world) secondPlaneAt(port string) *world {
 	w.t.Helper()
-	o, listen, data := *w, net.JoinHostPort(w.lab.PlaneAddr(), "8444"), w.dir+"/second"
+	o, listen, data := *w, net.JoinHostPort(w.lab.PlaneAddr(), port), w.dir+"/second"
 	o.url, o.env = "https://"+listen, append(w.env[:len(w.env):len(w.env)], "XDG_STATE_HOME="+data+"-state")
 	var p wire.Plane
 	if err := json.Unmarshal([]byte(o.must("planed", "init", "--data", data, "--url", o.url, "--owner", "dana", "--json")), &p); err != nil {

@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+)
+
+// locate finds the directories of the installation.
+func (e *enrolling) locate() error {
+	e.scope = place.User
+	if e.account.UID == 0 {
+		e.scope = place.System // root's user-scope services might run only while root is logged in
+	}
+	var err error
+	if d := e.String("data"); d != "" {
+		if e.dirs.Data, err = filepath.Abs(d); err != nil {
+			return err
+		}
+		e.dirs.Runtime = filepath.Join(e.dirs.Data, "run")
+	} else {
+		f := installation.Local(e.account, e.Getenv)
+		f.Scope = e.scope
+		if e.dirs, err = installation.Resolve(f); err != nil {
+			return err
+		}
+		if err := e.refuseSecond(f); err != nil {
+			return err
+		}
+		// All accounts share the parent directory in system scope. makeData reports a failure.
+		if parent := filepath.Dir(e.dirs.Data); e.scope == place.System && os.MkdirAll(parent, 0o755) == nil {
+			os.Chmod(parent, 0o755)
+		}
+	}
+	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
+		e.dirs.Runtime = rec.RuntimeDir // the installed agent and its sessions have their sockets there
+	}
+	if r := e.String("runtime"); r != "" {
+		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
+			return err
+		}
+	}
+	return makeData(e.dirs.Data)
+}
+
+// refuseSecond returns an error if the account's only service is in the other scope. An enrollment
+// would create a second machine next to it.
+func (e *enrolling) refuseSecond(f place.Facts) error {
+	registered := func(d place.Dirs) bool {
+		_, err := installation.ReadService(d.Data)
+		return err == nil
+	}
+	if f.Scope = place.System; e.scope == place.System {
+		f.Scope = place.User
+	}
+	other, err := installation.Resolve(f)
+	if err != nil || registered(e.dirs) || !registered(other) {
+		return nil
+	}
+	agentd := command.Quote(filepath.Join(other.Data, place.CurrentLink, artifact.Agent))
+	return fault.New(fault.Refused, "other_scope", "this account already has an agent in %s scope, in %s", f.Scope, other.Data).
+		WithHint("to update that agent, run %s update BUNDLE; to enroll anew, uninstall that agent first", agentd)
+}
