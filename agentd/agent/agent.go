@@ -120,7 +120,7 @@ type Agent struct {
 	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
 	ordersErr   atomic.Pointer[string]   // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]   // address on which the loopback port is served
-	handingOver atomic.Bool              // this process is about to replace its program
+	handingOver atomic.Bool              // the socket files must stay, because another agentd uses them next
 
 	logRequests, probeRequests *answerer
 
@@ -185,7 +185,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx) })
 	defer func() {
-		a.handingOver.Store(errors.Is(err, ErrHandoff))
+		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
 		cancel()
 		wg.Wait()
 		a.sessions.Close()

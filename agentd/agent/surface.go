@@ -137,6 +137,10 @@ func (a *Agent) guardSockets(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.C:
+			if a.replaced() {
+				a.send(action{kind: actionLeave})
+				continue
+			}
 			for _, name := range []string{place.AgentSocket, place.MintSocket} {
 				if _, err := os.Lstat(filepath.Join(a.Dirs.Runtime, name)); err != nil {
 					a.Log.Warn("a socket file has disappeared; creating it again", "error", err)
