@@ -91,19 +91,23 @@ func mintToken(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return nil
 }
 
+const schemaRevoked = "fleet.tokens-revoked/v1"
+
+// revokedDoc is the document fleet.tokens-revoked/v1.
+type revokedDoc struct {
+	Schema  string `json:"schema"`
+	Revoked int    `json:"revoked"`
+}
+
 func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs) error {
 	if !c.Bool("all") {
 		return fault.Usagef("revoke needs --all; single tokens cannot be revoked")
 	}
-	var n struct {
-		Schema  string `json:"schema"`
-		Revoked int    `json:"revoked"`
-	}
+	n := revokedDoc{Schema: schemaRevoked}
 	if err := newLocal(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
 		return err
 	}
 	if c.WantsJSON() {
-		n.Schema = "fleet.tokens-revoked/v1"
 		return c.Print(n)
 	}
 	c.Notef("tokens revoked: %d", n.Revoked)

@@ -11,5 +11,6 @@ func TestDocuments(t *testing.T) {
 		"agent-id":             idDoc{Schema: schemaID},
 		"credential-installed": installedDoc{Schema: schemaInstalled},
 		"enroll":               enrollDoc{Schema: schemaEnroll},
+		"tokens-revoked":       revokedDoc{Schema: schemaRevoked},
 	})
 }
