@@ -35,7 +35,8 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.must("fleet", "uninstall", "box")
 
 	w.must("fleet", install...)
-	w.sh(h, "dana", "chmod g+rw "+dataGlob+"/credential && systemctl --user restart fleet-agent")
+	// The agent stops first, because its first rotation replaces the credential file.
+	w.sh(h, "dana", "systemctl --user stop fleet-agent && chmod g+rw "+dataGlob+"/credential* && systemctl --user start fleet-agent")
 	_, remedy, _ := strings.Cut(w.fails(9, "gives other accounts access", install...).err, "install again: ")
 	w.sh(h, "dana", remedy)
 	w.must("fleet", install...)
