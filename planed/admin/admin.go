@@ -50,6 +50,7 @@ type Status struct {
 	AuditHead    wire.AuditHead `json:"audit_head"`
 	AuditEntries int64          `json:"audit_entries"` // number of audit entries in the store
 	AuditBytes   int64          `json:"audit_bytes"`   // size of the audit entries in bytes
+	Notify       string         `json:"notify_error,omitempty"`
 	AuditSink    string         `json:"audit_sink_error,omitempty"`
 	Gate         *Gate          `json:"gate,omitempty"`
 }

@@ -59,6 +59,9 @@ func runInit(ctx context.Context, c *command.Call) error {
 	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.Invitation, made.RootKey)
 	c.Notef("\nMove the root key off this host: %s", made.RootKey)
 	c.Notef("Start the plane: planed serve --data %s", command.Quote(dir))
+	if dir == serviceDir {
+		c.Notef("  or as a service: systemctl enable --now planed")
+	}
 	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", url, made.Plane.CAPin, command.Quote(made.Invitation))
 	return nil
 }

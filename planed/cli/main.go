@@ -86,7 +86,7 @@ func dataFlag() cli.Flag {
 func dataDir(c *command.Call) (string, error) {
 	dir := c.String("data")
 	if dir == "" {
-		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init")
+		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init; for the service, that is %s", serviceDir)
 	}
 	return filepath.Abs(dir)
 }

@@ -108,6 +108,9 @@ func printStatus(out *command.Text, s admin.Status) error {
 	}
 	line("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
 	line("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
+	if s.Notify != "" {
+		line("notify", "the program has failed: %s", s.Notify)
+	}
 	if s.AuditSink != "" {
 		line("audit_sink", "%s", s.AuditSink)
 	}

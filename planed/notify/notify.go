@@ -19,6 +19,7 @@ package notify
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -53,6 +54,7 @@ type Config struct {
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
+	failure atomic.Pointer[string]
 	state   state
 	changed bool                     // state differs from the file
 	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
@@ -119,9 +121,11 @@ func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.No
 func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
 	err := n.Send(ctx, doc)
 	if err == nil || ctx.Err() != nil {
+		n.failure.Store(nil)
 		return err == nil
 	}
-	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", redact.Addresses(err.Error()))
+	n.failure.Store(new(redact.Addresses(err.Error())))
+	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
 	if s.failures++; s.failures == maxAttempts {
 		log.Error("the notification program failed too often; dropping the event")
 		return true
@@ -130,4 +134,12 @@ func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *sched
 	s.due = time.Now().Add(pause)
 	log.Warn("the notification program failed", "retry_in", pause.String())
 	return false
+}
+
+// Failure returns the error of the last attempt, or "" if it succeeded. Any goroutine may call it.
+func (n *Notifier) Failure() string {
+	if f := n.failure.Load(); f != nil {
+		return *f
+	}
+	return ""
 }

@@ -52,6 +52,9 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		g.Refused, g.RefusedSince = n, wire.TimeOf(since)
 		out.Gate = g
 	}
+	if s.notifier != nil {
+		out.Notify = s.notifier.Failure()
+	}
 	if s.sink != nil {
 		if err := s.sink.Err(); err != nil {
 			out.AuditSink = err.Error()
