@@ -60,7 +60,7 @@ func (w *world) checkHostsFileAgain(h *lab.Host) {
 	if r := run("name=web1 label.env=prod", "--dry-run"); !slices.Equal(r["dana@"+h.Addr()].Changes, want) || r["erin@"+h.Addr()].Changes != nil {
 		w.t.Errorf("the dry run reports %+v", r)
 	}
-	w.screen(&w.atTerminal(append(args, "--dry-run")...).screen, "change name=web1 (was old), label.env=prod (was test)")
+	w.screen(&w.atTerminal(append(args, "--dry-run")...).screen, "change name=web1 (was old), label.env=prod (was test); keeps the labels rack")
 	if r := run("name=web1 label.env=prod"); !slices.Equal(r["web1"].Changes, want) || r["web2"].Changes != nil {
 		w.t.Errorf("the second install reports %+v", r)
 	}
@@ -111,6 +111,7 @@ rsync -a -e 'fleet rsh' site/ 'web1:my site/'; rsync -a -e 'fleet rsh' 'dana@web
 
 func (w *world) checkInputAndCopies() {
 	w.shell(`echo 'id -un' | fleet exec -i -l env=prod --parallel 1 -- sh -s`, "web1: dana\nweb2: erin\n")
+	w.shell(`fleet exec --all -- sh </etc/passwd 2>&1 | grep -c 'add -i'`, "1\n")
 	w.shell(`head -c 3000000 /dev/zero | fleet exec -i --all -- wc -c | sort`, "web1: 3000000\nweb2: 3000000\n")
 	w.shell(`fleet exec -i --all -- echo started </dev/zero || echo $?`, "2\n")
 

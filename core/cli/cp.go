@@ -32,7 +32,7 @@ Several sources need an existing directory as DST.
 
 With a selector or --all, DST is :PATH, and every selected machine gets the copy:
 
-  fleet cp -l env=prod app.conf :etc/
+  fleet cp -l env=prod app.conf :app.conf
 
 New files and directories get the times of SRC, and its permissions without setuid, setgid
 and sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -239,5 +240,5 @@ func diskSize(n int64) string {
 	case n < 1<<20:
 		return fmt.Sprintf("%dKiB", n>>10)
 	}
-	return byteSize(n)
+	return printable.Size(n)
 }

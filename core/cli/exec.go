@@ -72,6 +72,9 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			if err != nil {
 				return err
 			}
+			if sel.Many() && !req.Stdin && !c.WantsJSON() && hasUnreadFile(c) {
+				c.Notef("fleet: the machines do not get your standard input; add -i to send it")
+			}
 			var input []byte
 			if sel.Many() && req.Stdin && len(machines) > 0 && !c.Bool("dry-run") {
 				if input, err = sharedInput(c); err != nil {

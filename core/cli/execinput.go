@@ -3,9 +3,11 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/printable"
 )
 
 // maxSharedInput limits the input of a command on several machines, in bytes. The input stays in
@@ -23,8 +25,23 @@ func sharedInput(c *command.Call) ([]byte, error) {
 		return nil, fmt.Errorf("cannot read standard input: %w", err)
 	}
 	if len(input) > maxSharedInput {
-		return nil, fault.Usagef("the input is too large for several machines (limit %s); no command was started", byteSize(maxSharedInput)).
+		return nil, fault.Usagef("the input is too large for several machines (limit %s); no command was started", printable.Size(maxSharedInput)).
 			WithHint("fleet cp copies a file of any size to many machines")
 	}
 	return input, nil
+}
+
+// hasUnreadFile reports whether standard input is a file that nobody has begun to read. This is true for
+// "fleet exec … <script", but not inside of a "while read" loop.
+func hasUnreadFile(c *command.Call) bool {
+	f, ok := c.Stdin.(*os.File)
+	if !ok {
+		return false
+	}
+	st, err := f.Stat()
+	if err != nil || !st.Mode().IsRegular() || st.Size() == 0 {
+		return false
+	}
+	at, err := f.Seek(0, io.SeekCurrent)
+	return err == nil && at == 0
 }

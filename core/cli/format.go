@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -17,37 +16,11 @@ func clean(s string) string { return printable.Line(s) }
 // fit escapes control characters in s and shortens the result to n characters.
 func fit(s string, n int) string { return command.Fit(s, n) }
 
-// age formats a duration with one unit: 4s, 3m, 5h, 2d.
-func age(d time.Duration) string {
-	switch {
-	case d < 0:
-		return "0s"
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%ds", d/time.Second)
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%dm", d/time.Minute)
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	}
-	return fmt.Sprintf("%dd", d/(24*time.Hour))
-}
-
 func ageOf(s *float64) string {
 	if s == nil {
 		return "-"
 	}
-	return age(time.Duration(*s * float64(time.Second)))
-}
-
-// byteSize formats a number of bytes as one word: 512MiB, 7.5GiB.
-func byteSize(n int64) string {
-	switch {
-	case n < 1<<30:
-		return fmt.Sprintf("%dMiB", n>>20)
-	case n < 1<<40:
-		return fmt.Sprintf("%.1fGiB", float64(n)/(1<<30))
-	}
-	return fmt.Sprintf("%.1fTiB", float64(n)/(1<<40))
+	return printable.Age(time.Duration(*s * float64(time.Second)))
 }
 
 // shadeOf returns the color for a state.

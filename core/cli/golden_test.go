@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -132,7 +133,7 @@ func TestColorsOnlyOnTerminal(t *testing.T) {
 func TestAgesHaveOneUnit(t *testing.T) {
 	for d, want := range map[time.Duration]string{-time.Second: "0s", 0: "0s", 4*time.Second + 900*time.Millisecond: "4s",
 		3 * time.Minute: "3m", 5 * time.Hour: "5h", 49 * time.Hour: "2d", 24 * 400 * time.Hour: "400d"} {
-		if got := age(d); got != want {
+		if got := printable.Age(d); got != want {
 			t.Errorf("%v: %s, want %s", d, got, want)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -86,7 +87,7 @@ func linkGrid(all []operator.Link, now time.Time) *grid {
 	for _, l := range all {
 		when, sh := "-", bad
 		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
-			when = age(now.Sub(at))
+			when = printable.Age(now.Sub(at))
 		}
 		if l.Last == "ok" || l.Last == "" {
 			sh = good

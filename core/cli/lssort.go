@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/wire"
 )
@@ -38,7 +39,7 @@ type sortedRow struct {
 func (s *roomSorter) add(m *wire.Machine) error {
 	start := s.written + int64(s.rest.Len())
 	if start > sortInFile {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", byteSize(sortInFile)).
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(sortInFile)).
 			WithHint("select fewer machines, for example with --selector")
 	}
 	b := m.AppendJSON(s.rest.AvailableBuffer())

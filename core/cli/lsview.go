@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -129,7 +130,7 @@ func shareName(machines []wire.Machine) bool {
 func (v listView) wideColumns(m wire.Machine) []string {
 	out := make([]string, 6)
 	if c := m.Capacity; c != nil {
-		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), byteSize(c.MemoryBytes), byteSize(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
+		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
 	}
 	link := v.link(m.ID)
 	out = append(out, m.Agent.Version, link.Account, link.Host, pairs(m.Labels))

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -143,7 +144,7 @@ func muxGrid(m *wire.Mux, now time.Time) *grid {
 	g := &grid{head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, flex: []int{0, 1, 5}}
 	for _, w := range m.Connections {
 		sh := map[string]shade{wire.MuxConnected: good, wire.MuxReconnecting: warning, wire.MuxDown: bad}[w.State]
-		g.add(cell{text: w.Host}, cell{text: w.Destination}, cell{w.State, sh}, cell{text: age(now.Sub(w.Since.Time))},
+		g.add(cell{text: w.Host}, cell{text: w.Destination}, cell{w.State, sh}, cell{text: printable.Age(now.Sub(w.Since.Time))},
 			cell{text: strconv.Itoa(w.Clients)}, cell{text: w.Error})
 	}
 	return g

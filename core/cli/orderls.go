@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -117,7 +118,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *grid {
 			text = fit(commandLine(o.Argv), 60)
 		}
 		g.add(cell{text: o.ID}, cell{text: shown(o.MachineName, o.Machine)}, cell{orderState(o), orderShade(o)}, cell{text: exit},
-			cell{text: age(now.Sub(o.SubmittedAt.Time))}, cell{text: o.Submitter}, cell{text: text})
+			cell{text: printable.Age(now.Sub(o.SubmittedAt.Time))}, cell{text: o.Submitter}, cell{text: text})
 	}
 	return g
 }

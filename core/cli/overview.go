@@ -150,6 +150,9 @@ func concerns(doc wire.Overview) (rows [][]string) {
 		add(true, many(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
 	}
 	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
+	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {
+		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}
+	}
 	if len(rows) == 0 {
 		return [][]string{{"Nothing needs attention."}}
 	}

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -114,7 +115,7 @@ func personGrid(list []wire.Person, now time.Time) *grid {
 			state = cell{"locked", bad}
 		}
 		if p.LastLogin != nil {
-			last = age(now.Sub(p.LastLogin.Time)) + " ago"
+			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
 		}
 		g.add(cell{text: p.Name}, cell{text: p.Role}, state, cell{text: strconv.Itoa(len(p.Keys))},
 			cell{text: strconv.Itoa(p.Sessions)}, cell{text: strconv.Itoa(len(p.Tokens))}, cell{text: last})
@@ -309,9 +310,9 @@ func keyGrid(list []wire.PersonKey, now time.Time) *grid {
 	for _, k := range list {
 		used := "never"
 		if k.LastUsed != nil {
-			used = age(now.Sub(k.LastUsed.Time)) + " ago"
+			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
-		g.add(cell{text: k.Fingerprint}, cell{text: k.Type}, cell{text: age(now.Sub(k.AddedAt.Time)) + " ago"}, cell{text: used})
+		g.add(cell{text: k.Fingerprint}, cell{text: k.Type}, cell{text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, cell{text: used})
 	}
 	return g
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -72,7 +73,7 @@ func describe(out *command.Text, m wire.Machine) error {
 	printBlockers(w, m.Readiness.Blockers)
 	row("accepting", "%t", m.Accepting)
 	if c := m.Capacity; c != nil {
-		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", many(c.CPUs, "processor", "processors"), c.Load, byteSize(c.MemoryBytes), byteSize(c.DiskBytes))
+		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", many(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", many(c.Sessions, "session", "sessions"), many(c.Orders, "order", "orders"))
 	}
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)

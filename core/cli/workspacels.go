@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -87,7 +88,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 func workspaceCells(w wire.Workspace) []cell {
 	size, used, repo, branch := "-", "-", "-", "-"
 	if u := w.Usage; u != nil {
-		size, used = diskSize(u.SizeBytes), age(time.Duration(u.IdleS)*time.Second)
+		size, used = diskSize(u.SizeBytes), printable.Age(time.Duration(u.IdleS)*time.Second)
 		if u.Partial {
 			size = ">" + size
 		}

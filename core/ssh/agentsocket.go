@@ -254,7 +254,8 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err)
+		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
+			WithHint("SSH works, but the agent does not answer; fleet restart starts it again")
 	}
 	if _, err := conn.Write(text.Bytes()); err != nil {
 		return lost(err)

@@ -64,7 +64,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	m := doc.Machine
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name) // a rename never deletes another machine
 	what.Changes, err = r.apply(ctx, m, o)
-	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)
+	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
@@ -106,7 +106,7 @@ func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcom
 			return fanout.Outcome{}, err
 		}
 		changes := slices.Concat(differences(m, o))
-		return fanout.Outcome{Changes: changes, Words: "is " + m.Name + "; would repeat the install" + changeWords(" and change ", changes)}, nil
+		return fanout.Outcome{Changes: changes, Words: "is " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
 	}
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
@@ -135,4 +135,13 @@ func changeWords(intro string, changes []wire.FieldChange) string {
 		}
 	}
 	return b.String()
+}
+
+// keptWords names the labels that the machine has and its line lacks.
+func keptWords(m wire.Machine, o install.Options) string {
+	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool { _, listed := o.Labels[k]; return listed })
+	if len(kept) == 0 {
+		return ""
+	}
+	return "; keeps the labels " + strings.Join(kept, ", ") + " (fleet label removes them)"
 }

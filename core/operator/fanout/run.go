@@ -349,8 +349,8 @@ func (r *run) show(done result) {
 	case err != nil:
 		text := command.Wrap(label+": "+oneLine(err.Message), "  ") + "\n"
 		start := "  hint: "
-		for line := range strings.Lines(err.Hint) { // a line can end with a command, so do not join lines
-			text += command.Wrap(start+oneLine(strings.TrimSpace(line)), "    ") + "\n"
+		for line := range strings.Lines(err.Hint) { // a line can end with a command, so do not join or wrap lines
+			text += start + oneLine(strings.TrimSpace(line)) + "\n"
 			start = "        "
 		}
 		r.note([]byte(text))

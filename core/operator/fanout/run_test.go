@@ -106,7 +106,7 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 			t.Errorf("%s: exit %d", name, exit)
 		}
 		for l := range strings.Lines(out + errOut) {
-			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") {
+			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") && !strings.Contains(l, "hint: ") { // people paste hints
 				t.Errorf("%s: %d characters: %s", name, n, l)
 			}
 		}

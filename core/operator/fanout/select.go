@@ -19,7 +19,7 @@ import (
 // SelectFlags returns the flags that select machines by labels or state.
 func SelectFlags() []ufcli.Flag {
 	return []ufcli.Flag{
-		&ufcli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select by labels, `K=V,K2!=V2`"},
+		&ufcli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select by labels, `K=V,K2!=V2`"},
 		&ufcli.StringFlag{Name: "owner", Usage: "select the machines of `PERSON`"},
 		&ufcli.StringFlag{Name: "presence", Usage: "select by presence `STATE`: present, absent or never"},
 		&ufcli.StringFlag{Name: "lifecycle", Usage: "select by lifecycle `STATE`: running, stopped, unknown or never"},
@@ -50,7 +50,11 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		{"blocker", &f.Blocker, nil},
 		{"agent-version", &f.AgentVersion, nil},
 	} {
-		*one.value = c.String(one.flag)
+		if one.flag == "selector" { // a machine must match every -l
+			*one.value = strings.Join(c.StringSlice(one.flag), ",")
+		} else {
+			*one.value = c.String(one.flag)
+		}
 		switch {
 		case !slices.Contains(given, one.flag):
 		case one.allowed != nil && !slices.Contains(one.allowed, *one.value):
