@@ -1,5 +1,5 @@
-// Command fleet-front implements fleet's commands. The small program fleet executes it for
-// every command line that it does not handle itself.
+// Command fleet-front implements fleet's commands. The small "fleet" launcher executes fleet-front for
+// every command line that the launcher cannot handle.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command fleet-host runs the commands of fleet that need SSH or plugins.
+// Command fleet-host runs the fleet commands that need SSH or plugins.
 package main
 
 import (

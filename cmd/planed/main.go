@@ -1,4 +1,4 @@
-// Command planed is the server of the control plane.
+// Command planed is the control plane server.
 package main
 
 import (

@@ -23,7 +23,7 @@ type Size struct{ Rows, Cols uint16 }
 
 // Attachment connects a client with a session. Every field is optional.
 type Attachment struct {
-	Stdin   io.Reader // the command's input; the command sees its end after EOF or a read error, but not after ErrDetached
+	Stdin   io.Reader // the command's input; EOF or any read error except ErrDetached closes it
 	Stdout  io.Writer
 	Stderr  io.Writer
 	Signals <-chan string // signal names without SIG, such as TERM
@@ -38,26 +38,25 @@ type Attachment struct {
 	// From is the output offset at which Run starts to write. It is needed if Run is called
 	// again for a session that exists already.
 	From int64
-	// Input is how many bytes of the command's input an earlier process has read. Stdin continues
-	// after them. Input is 0 unless this process continues a command that the earlier process has
-	// begun.
+	// Input is the number of input bytes that an earlier client process has already read. Stdin supplies
+	// the rest. Input is 0 unless this process takes over a command from another process.
 	Input int64
-	// Unsent contains the last of the bytes that Input counts. Run sends those that the session has
-	// not received. If even earlier bytes are missing in the session, Run fails with CodeInputLost.
+	// Unsent is the tail of the input that the earlier process read. Run sends the part that the session
+	// has not received. If the session also lacks input from before Unsent, Run fails with CodeInputLost.
 	Unsent []byte
-	// Patience is how long to keep trying after the connection is lost. 0: DefaultPatience.
-	// Negative: do not reconnect.
+	// Patience is how long to keep trying after the connection is lost. Zero selects DefaultPatience, and a
+	// negative value disables reconnecting.
 	Patience time.Duration
-	// Notice gets a text for people when the connection is lost and when it is restored.
+	// Notice is called with a message for the user when the connection is lost and when it is restored.
 	Notice func(text string)
 	// Connected is called with true when a connection to the session works, and with false when
 	// this connection is lost.
 	Connected func(bool)
-	// Lost is called if the machine has deleted output before this client received it. from and to
-	// are the offsets of the deleted output.
+	// Lost is called if the machine has deleted output before this client received it. The arguments are
+	// the start and end offsets of the gap.
 	Lost func(from, to int64)
-	// Settle is called when the client has written output and is about to wait for more. It lets
-	// buffered writers flush. Its error counts as a write error.
+	// Settle is called when the client has written output and is about to wait for more. It lets buffered
+	// writers flush. An error from Settle is treated as a write error.
 	Settle func() error
 }
 
@@ -67,8 +66,8 @@ const DefaultPatience = 2 * time.Minute
 // lastAck limits how long the client tries to send its last acknowledgement before it disconnects.
 const lastAck = 100 * time.Millisecond
 
-// readTimeout is how long the client waits for more data on a connection on which a write has
-// failed. After that, the client closes the connection.
+// readTimeout is how long the client waits for more data after a failed write before it closes the
+// connection.
 const readTimeout = 5 * time.Second
 
 // ErrDetached means that the client detached. The session continues.
@@ -77,8 +76,8 @@ var ErrDetached = errors.New("detached; the session goes on")
 // ErrOutput means that the client could not write the session's output.
 var ErrOutput = errors.New("cannot write output")
 
-// CodeInputLost is the code of the error that Run returns if an earlier process has read input that
-// never reached the session, and no copy of that input exists.
+// CodeInputLost is Run's error code for input that cannot be recovered: an earlier process read it, but
+// neither delivered it to the session nor kept a copy.
 const CodeInputLost = "input_forgotten"
 
 // These errors report a signal that arrived while there was no connection to the session. Such a
@@ -90,16 +89,16 @@ var (
 	ErrUnknown     = errors.New("interrupted; the session may have started")
 )
 
-// Run starts a session and stays attached until it ends. If the answer to the request is lost, Run
-// cannot know whether the session has started, so it repeats the request with the same ID. If Run
-// returns both an ID and an error, the session possibly exists.
+// Run starts a session and stays attached until it ends. If the answer to the request is lost, Run cannot
+// know whether the session has started, so it repeats the request with the same ID. If Run returns both an
+// ID and an error, the session may exist.
 func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment) (id string, exit *frame.ExitStatus, err error) {
 	req.Stdin = req.Stdin || a.Stdin != nil
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
 	f := newFollower(a, a.From)
-	f.input.writer = req.ID // a later process that continues this session must use the same name, so the name is the ID
+	f.input.writer = req.ID // a later process that continues this session must use the same name, so use the session ID
 	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)
@@ -113,11 +112,10 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 	return id, exit, err
 }
 
-// begin requests the session. If the connection breaks before the answer arrives, the agent has
-// possibly received the request, so begin repeats it with the same ID. If the session exists
-// already, the agent returns that session. If the workspace of the session is still being prepared,
-// the agent waits for that first. If begin returns both an ID and an error, the session possibly
-// exists.
+// begin requests the session. If the connection breaks before the answer arrives, the agent may have
+// received the request, so begin repeats it with the same ID. If the session exists already, the agent
+// returns that session. If the workspace of the session is still being prepared, the agent waits for that
+// first. If begin returns both an ID and an error, the session may exist.
 func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower) (id string, _ *Stream, _ error) {
 	for said := ""; ; {
 		sent, s, err := c.askFor(ctx, req, f, said != "")
@@ -153,14 +151,13 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 	}
 }
 
-// askFor sends the request once. If this is not the first attempt (again is true), it pauses before
-// that. It returns the time at which there was a connection for the request, or zero if there was
-// none. From that time on, the agent has possibly received the request.
+// askFor sends the request once, after a pause if this is a retry. It returns the time at which it obtained
+// a connection, or the zero time if it never did. From that time on, the agent may have received the
+// request.
 //
-// A signal that arrives before that time interrupts the client. A later signal is kept and then
-// sent to the command. Requests with a workspace are different: every signal interrupts the client,
-// because preparing a workspace can take long. The agent then ends the preparation, because the
-// client has disconnected.
+// A signal that arrives before that time interrupts the client. A later signal is kept and then sent to the
+// command. Requests with a workspace are different: every signal interrupts the client, because preparing a
+// workspace can be slow. The agent cancels the preparation when the client disconnects.
 func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *follower, again bool) (sent time.Time, s *Stream, err error) {
 	var at time.Time
 	connected := make(chan struct{})
@@ -216,7 +213,7 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 	return c.follow(ctx, s, id, f)
 }
 
-// follower is one attachment. It can use several connections, one after the other.
+// follower holds the state of one attachment across reconnects.
 type follower struct {
 	Attachment
 	at    int64 // the offset of the next output byte; -1: not known yet
@@ -227,11 +224,11 @@ type follower struct {
 	begun sync.Once // starts reading the input
 
 	pending pendingSignals
-	giveUp  time.Time // when a pending signal ends the attempts to connect; zero while connected
+	giveUp  time.Time // deadline for reconnecting while a signal is pending; zero while connected
 
 	replay      *replay // filters old output; nil if there is none to filter
 	replayEnd   int64   // the offset at which old output ends
-	reconnected bool    // after a reconnect, the missed output counts as old output
+	reconnected bool    // after a reconnect, missed output is filtered like old output
 }
 
 // backoff decides how often and how long to reconnect. The deadline and the pause between two
@@ -250,10 +247,10 @@ const (
 	usefulAfter = 5 * time.Second
 )
 
-// restart sets the deadline and the gap to their first values.
+// restart resets the deadline and the pause between attempts.
 func (b *backoff) restart() { b.deadline, b.gap = time.Now().Add(b.patience), firstGap }
 
-// wait pauses before the next attempt, and doubles the pause (gap) for the one after it.
+// wait pauses before the next attempt, and then doubles the pause.
 func (b *backoff) wait(ctx context.Context) error {
 	t := time.NewTimer(b.gap)
 	defer t.Stop()
@@ -431,7 +428,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	var wg sync.WaitGroup
 	defer func() {
 		close(up.done)
-		s.Close() // ends a write that possibly blocks the uplink
+		s.Close() // unblocks the uplink if it is stuck in a write
 		wg.Wait()
 	}()
 	wg.Go(func() {

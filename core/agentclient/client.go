@@ -3,9 +3,9 @@
 // one and sends the request once more. It stays attached to a session when connections break,
 // without losing or repeating a byte (see Attach), and it runs one attempt of a copy (see Copy).
 //
-// A machine that was taken over can send anything. Every answer, line and event therefore has a
-// size limit, and so has the output of Logs. Only the output of a command, the content of a file, a
-// copy, a watch and the output of FollowLogs have no limit.
+// A compromised machine can send anything. Every answer, line and event therefore has a size limit, as does
+// the output of Logs. The only unlimited streams are command output, file contents, copies, watches and
+// FollowLogs.
 //
 // The package knows nothing about SSH, links or how tokens are made.
 package agentclient
@@ -96,7 +96,7 @@ func (e *Error) Error() string {
 	return "the agent refused the request: " + e.Detail.Code
 }
 
-// asFault returns the refusal with the exit code for the command line.
+// asFault converts the refusal to an error that carries the matching exit code.
 func (e *Error) asFault() error {
 	exit := fault.Failure
 	switch e.Detail.Code {
@@ -216,7 +216,7 @@ func (c *Client) send(ctx context.Context, method, path string, token secret.Tex
 	return c.soon(req, callTimeout)
 }
 
-// soon sends a request whose response must start in time.
+// soon sends a request, and cancels it if the response does not start within the given time.
 func (c *Client) soon(req *http.Request, within time.Duration) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(within, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, within)) })
@@ -241,9 +241,8 @@ func (b *bounded) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// steady returns a reader for the body of a response that the agent sends without pauses. If no
-// data arrives for callTimeout, the request is canceled. Otherwise an agent that was taken over
-// could keep the command waiting forever.
+// steady wraps a response body that should arrive without long pauses. If no data arrives for callTimeout,
+// the request is canceled. Otherwise a compromised agent could keep the command waiting forever.
 func steady(body io.ReadCloser) io.Reader {
 	if b, ok := body.(*bounded); ok {
 		return steadyBody{b}
@@ -259,10 +258,10 @@ func (s steadyBody) Read(p []byte) (int, error) {
 	return s.body.Read(p)
 }
 
-// steadily sends a request whose response can take long. The agent must read the request without
-// pauses. If it reads nothing for callTimeout, the request is canceled. The time in which the
-// source of the content has no data does not count. The limit for the last 4 KiB and the response
-// is scriptTimeout, because net/http does not report when the agent has read the last bytes.
+// steadily sends a request whose response may be slow. It cancels the request if the agent stops reading
+// the body for callTimeout. Time spent waiting for the local source is excluded. The longer scriptTimeout
+// applies to the last 4 KiB and the response, because net/http does not report when the agent has read the
+// last bytes.
 func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("it read no data in %v", callTimeout)) })
@@ -281,8 +280,8 @@ func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// steadyContent is the body of a request. The timer late starts when Read returns data, and stops
-// at the next Read. It limits how long the agent takes to read the data.
+// steadyContent is a request body that limits how long the agent may take to consume each chunk. Its timer
+// runs from the end of one Read to the start of the next.
 type steadyContent struct {
 	io.ReadCloser
 	late *time.Timer
@@ -313,8 +312,8 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 }
 
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
-	// Test the connection before a request that can take long. Also test it if the client's first request
-	// is not repeatable, because that request cannot be retried on a new connection.
+	// Test the connection before a potentially slow request. Also test it if the client's first request is
+	// not repeatable, because that request cannot be retried on a new connection.
 	if patience(in) > callTimeout || !repeatable(method, in) && !c.answered.Load() {
 		if _, err := c.Identity(ctx); err != nil {
 			return err
@@ -390,7 +389,7 @@ func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, er
 	return c.act(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
 }
 
-// Start removes the latch of an agent that a person has stopped but whose process still runs.
+// Start removes the latch that an explicit stop created. The agent's process must still be running.
 func (c *Client) Start(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathStart, nil)
 }
@@ -405,7 +404,7 @@ func (c *Client) Update(ctx context.Context, req wire.UpdateRequest) (*wire.Agen
 	return c.act(ctx, wire.PathUpdate, req)
 }
 
-// Drain makes the machine start no new sessions.
+// Drain stops the machine from starting new sessions.
 func (c *Client) Drain(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathDrain, nil)
 }

@@ -41,11 +41,11 @@ func (c *Client) Stat(ctx context.Context, p string, follow bool) (*wire.FileInf
 	return &i, c.call(ctx, http.MethodGet, filePath(p, query), nil, &i)
 }
 
-// maxLine limits a line of a listing, in bytes.
+// maxLine is the maximum length of a line in a directory listing, in bytes.
 const maxLine = 64 << 10
 
-// List calls each() for every entry of a directory, in the machine's order. An incomplete listing
-// is an error.
+// List calls each() for every entry of a directory, in the order in which the machine sends them. An
+// incomplete listing is an error.
 func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) error) error {
 	resp, err := c.request(ctx, http.MethodGet, filePath(p, "list"), nil, "")
 	if err != nil {
@@ -78,7 +78,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 	return fault.New(fault.Unreachable, "agent_unreachable", "the connection ended before the listing was complete")
 }
 
-// readTries is the number of attempts in a row without new data after which a read fails.
+// readTries is how many consecutive attempts may return no new data before Read gives up.
 const readTries = 5
 
 // Read writes the content of a file to w, from the given offset on. It writes at most limit bytes,
@@ -109,7 +109,7 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 	}
 }
 
-// reading reads a file. It can use several connections, one after the other.
+// reading holds the state of one Read call across reconnects.
 type reading struct {
 	client *Client
 	path   string
@@ -203,13 +203,13 @@ func (w *written) Write(p []byte) (int, error) {
 
 // Put holds the options of Write.
 type Put struct {
-	Mode       string // octal; "": the mode of the existing file, or the default of the account
+	Mode       string // octal; if empty, an existing file keeps its mode and a new one gets the default
 	OnConflict string // one of the wire.Conflict constants, or ""
-	Match      string // the ETag of the file to replace; "*": any existing file; "": no condition
+	Match      string // if set, the ETag that the existing file must have; "*" matches any file
 }
 
-// Write replaces the content of a file with everything that r returns, completely or not
-// at all. It cannot be repeated after a lost connection, because r can be read only once.
+// Write atomically replaces a file with the data from r. It cannot be repeated after a lost connection,
+// because r can be read only once.
 func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wire.FileInfo, error) {
 	query := url.Values{}
 	if how.Mode != "" {
@@ -288,8 +288,8 @@ func (c *Client) Remove(ctx context.Context, p, match string, all bool) error {
 	return resp.Body.Close()
 }
 
-// requestWith sends a request with the given headers, and a body that can be read only once. Before
-// a change, it asks for the agent's identity. This checks that the agent answers at all, and
+// requestWith sends a request with the given headers, and a body that can be read only once. Before any
+// request other than GET, it asks for the agent's identity. This checks that the agent answers at all, and
 // replaces an invalid token before the body is sent.
 func (c *Client) requestWith(ctx context.Context, method, path string, header http.Header, body io.Reader, trailer http.Header) (*http.Response, error) {
 	if method != http.MethodGet {
@@ -328,7 +328,7 @@ func (c *Client) sendWith(ctx context.Context, method, path string, header http.
 	req.Header = header
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	req.Trailer = trailer
-	if method != http.MethodGet { // removing a large tree or flushing a large file can take long
+	if method != http.MethodGet { // removing a large tree or flushing a large file can be slow
 		return c.steadily(req)
 	}
 	return c.soon(req, callTimeout)

@@ -30,8 +30,8 @@ func (u *uplink) ack(offset int64) {
 	u.acks <- offset
 }
 
-// run sends everything that is waiting, until done is closed or a write fails. The parameter sent
-// is the offset up to which the session host already has the input.
+// run sends everything that is waiting, until done is closed or a write fails. "sent" is the number of
+// input bytes that the session host already has.
 func (u *uplink) run(sent int64) error {
 	buf := u.f.pending.frames()
 	if buf != nil {
@@ -72,10 +72,9 @@ func (u *uplink) run(sent int64) error {
 	}
 }
 
-// closeWhenSilent is called after a write to the connection has failed. If the session has ended,
-// its last output and its exit code can still arrive. closeWhenSilent therefore closes the
-// connection only after a read has waited for readTimeout. The time between two reads does not
-// matter, because writing the output can take long.
+// closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last
+// output and its exit code can still arrive. closeWhenSilent therefore closes the connection only after a
+// read has waited for readTimeout. Time between reads is ignored, because writing the output can be slow.
 func (u *uplink) closeWhenSilent() {
 	tick := time.NewTicker(readTimeout)
 	defer tick.Stop()
@@ -94,7 +93,7 @@ func (u *uplink) closeWhenSilent() {
 	}
 }
 
-// small appends everything that is waiting to be sent, except input, to buf.
+// small appends all queued acknowledgements, signals and terminal sizes to buf.
 func (u *uplink) small(buf []byte) []byte {
 	for {
 		select {
@@ -118,7 +117,7 @@ type sendBuffer struct {
 	former int64 // how many bytes an earlier process has read (see Attachment.Input)
 
 	mu      sync.Mutex
-	skip    int64 // how many of the next bytes fill drops, because the session host has already acknowledged them
+	skip    int64 // bytes that fill must drop, because the session host already has them
 	base    int64 // offset of buf[0]
 	buf     []byte
 	eof     bool

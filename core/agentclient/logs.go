@@ -36,10 +36,10 @@ func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
 // maxLog limits what Logs reads, in bytes. The log that an agent keeps is smaller.
 const maxLog = 64 << 20
 
-// FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context
-// ends or w fails. If the connection is lost, for example because the agent restarts, it reconnects
-// and continues after the last byte that it received. It then calls notice() with a text for
-// people. If the agent cannot find that byte in its log, the text says that lines may be missing.
+// FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context ends or
+// w fails. If the connection is lost, for example because the agent restarts, it reconnects and continues
+// after the last byte that it received. It reports each reconnect through notice(), and warns that lines
+// may be missing if the agent cannot find the position in its log.
 func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w io.Writer) error {
 	p := &persistent{notice: notice}
 	seen := &lastLine{w: w}
@@ -92,9 +92,9 @@ func (l *lastLine) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WatchSessions requests the list of the machine's sessions at regular intervals, and calls each()
-// with the list. It returns when the context ends or each() fails. If the connection is lost, it
-// reconnects, and calls notice() with a text for people.
+// WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
+// list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
+// reports that through notice().
 func (c *Client) WatchSessions(ctx context.Context, every time.Duration, notice func(string), each func(*wire.Sessions) error) error {
 	p := &persistent{notice: notice}
 	return p.run(ctx, func() (useful bool, err error) {

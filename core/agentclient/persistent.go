@@ -6,14 +6,13 @@ import (
 	"time"
 )
 
-// persistent runs something that has no end, such as a watch. It reconnects when the
-// connection is lost.
+// persistent runs an open-ended operation, such as a watch. It reconnects when the connection is lost.
 type persistent struct {
 	patience time.Duration     // see Attachment.Patience
 	notice   func(text string) // see Attachment.Notice; can be nil
 
 	begun bool      // the agent has answered at least once
-	up    time.Time // when the current connection started; zero: there is none
+	up    time.Time // when the current connection started; zero while disconnected
 }
 
 func (p *persistent) say(text string) {

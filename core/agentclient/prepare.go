@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// prepareSilence is the time after which an agent that has not answered at all seems too old for
-// wire.HeaderPrepare.
+// prepareSilence is how long the client waits for a first response before it assumes that the agent is too
+// old to support wire.HeaderPrepare.
 const prepareSilence = 3 * time.Second
 
 type prepareKey struct{}
@@ -37,7 +37,7 @@ func prepareFollowerOf(ctx context.Context, path string) *prepareFollower {
 	return nil
 }
 
-// header returns the line of the request that asks for the output.
+// header returns the HTTP header line that requests the script's output.
 func (f *prepareFollower) header() string {
 	if f == nil {
 		return ""
@@ -45,7 +45,8 @@ func (f *prepareFollower) header() string {
 	return wire.HeaderPrepare + ": follow\r\n"
 }
 
-// final calls next() until it returns the final response, and writes the output in the responses before.
+// final returns the final response from next(). It writes out the script output that arrives in interim
+// responses.
 func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Response, error) {
 	if f == nil {
 		return next()

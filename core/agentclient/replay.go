@@ -24,12 +24,12 @@ const (
 	substitute = 0x1a
 	escape     = 0x1b
 
-	// maxSequence limits a sequence, in bytes. replay removes longer ones.
+	// maxSequence is the maximum length of an escape sequence, in bytes. replay removes longer ones.
 	maxSequence = 4096
 )
 
-// reportingModes are private modes in which a terminal can send a report at once: focus, color scheme
-// and size. replay switches them on only at the end, if the program still wants them.
+// reportingModes are private modes in which a terminal can send a report at once: focus, color scheme and
+// size. replay switches them on only after the old output, and only if the program has left them on.
 var reportingModes = []string{"1004", "2031", "2048"}
 
 // filter returns the next piece of output without its queries.
@@ -79,11 +79,11 @@ func (r *replay) add(out []byte, b byte) []byte {
 	return out
 }
 
-// sequence filters one complete escape sequence. It removes queries, and requests to switch
-// reportingModes on.
+// sequence filters one complete escape sequence. It drops queries and defers any attempt to enable one of
+// the reportingModes.
 func (r *replay) sequence(s []byte) []byte {
 	if s[1] != '[' {
-		if s[1] == 'Z' || s[1] == '\\' { // DECID, and the end of a string, which add has handled
+		if s[1] == 'Z' || s[1] == '\\' { // the DECID query, or a string terminator (add handles those)
 			return nil
 		}
 		return s

@@ -18,13 +18,13 @@ import (
 // ErrNoReverse means that agentd is too old for reverse forwards.
 var ErrNoReverse = errors.New("the machine's agent is too old for a reverse forward")
 
-// reversePatience is how long a Listener tries to connect again. Like a local port, it should outlast a
-// laptop's sleep.
+// reversePatience is how long a Listener keeps trying to reconnect. A Listener should survive while a
+// laptop sleeps, just as a local port does.
 const reversePatience = 30 * 24 * time.Hour
 
-// Listener is a port or socket on a machine, whose connections this client takes.
+// Listener is a port or socket on a machine. Connections to it are forwarded to this client.
 type Listener struct {
-	// Address is where the machine says that it listens.
+	// Address is the listening address, as reported by the machine.
 	Address string
 
 	client *Client
@@ -33,7 +33,7 @@ type Listener struct {
 }
 
 // Listen opens a listener on the machine, at a loopback address with a port or at the path of a UNIX
-// socket. The caller must call Serve, which closes the listener at its end.
+// socket. The caller must call Serve, which closes the listener when it returns.
 func (c *Client) Listen(ctx context.Context, address string) (l *Listener, err error) {
 	l = &Listener{client: c, path: wire.PathReverse + "/" + rand.Text()}
 	if l.first, l.Address, err = l.open(ctx, address); err != nil {
@@ -98,7 +98,7 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 	}
 }
 
-// Accept takes one waiting connection. The end of ctx does not close the returned connection.
+// Accept takes one waiting connection. Canceling ctx does not close the returned connection.
 func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
 	conn, _, err := l.client.connect(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
 	return conn, err

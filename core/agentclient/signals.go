@@ -55,12 +55,11 @@ func appendSignal(buf []byte, name string) []byte {
 	return frame.Append(frame.Append(buf, frame.Signal, []byte(name)), frame.Ping, nil)
 }
 
-// apart handles signals while there is no connection to the session. The caller closes onItsWay
-// when there is a connection for the request, because from then on the agent has possibly received
-// the request. A signal before that cancels the returned context. A later signal is kept for the
-// command, and cancels the context only after signalPatience. When the attempt to connect has ended,
-// the caller calls settled(), which stops the signal handling and reports whether a signal canceled
-// the context.
+// apart handles signals while there is no connection to the session. The caller closes onItsWay once the
+// request has a connection, because from then on the agent may have received the request. A signal before
+// that cancels the returned context. A later signal is kept for the command, and cancels the context only
+// after signalPatience. When the attempt to connect has ended, the caller calls settled(), which stops the
+// signal handling and reports whether a signal canceled the context.
 func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done, ended := make(chan struct{}), make(chan struct{})

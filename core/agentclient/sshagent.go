@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// These are the types of the requests that a machine can send to the person's ssh-agent. Other requests
-// could remove keys, or load a library on the person's computer. A key with a destination constraint
-// signs nothing for a machine, because the ssh-agent never gets the request that names a destination.
+// These are the only request types that a machine can send to the person's ssh-agent. Other requests could
+// remove keys, or load a library on the person's computer. A key with a destination constraint cannot be
+// used from a machine, because the ssh-agent never gets the request that names a destination.
 const (
 	sshAgentList = 11
 	sshAgentSign = 13
@@ -48,7 +48,7 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 		defer close(ended)
 		answerRequests(ctx, resp.Body, local)
 		p := persistent{begun: true}
-		p.run(ctx, func() (bool, error) { // the session's own stream reports a lost connection
+		p.run(ctx, func() (bool, error) { // no notice here, because the session's stream already reports a lost connection
 			resp, err := open(ctx)
 			if err != nil {
 				return false, err

@@ -16,7 +16,7 @@ type TreeAnswer struct {
 	Sum string // the checksum that the agent uses, as in wire.TreeRequest
 }
 
-// Tree opens a connection for a copy. ctx limits only the time to connect: its end does not
+// Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
 // close the returned connection.
 func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
 	var a TreeAnswer

@@ -18,8 +18,8 @@ import (
 // is the maximum size of the whole response.
 const maxHead = 128 << 10
 
-// ask sends a request on its own connection. It is for streams, and for requests whose response can
-// take long. If protocol is not empty, the request is an HTTP Upgrade.
+// ask sends a request on its own connection. It is for streams, and for requests whose response may be
+// slow. If protocol is not empty, the request is an HTTP Upgrade.
 //
 // If ctx ends before the response arrives, or if the response takes longer than wait, ask closes
 // the connection, because SSH channels have no deadlines. After the response, ctx no longer

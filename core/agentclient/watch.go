@@ -20,14 +20,14 @@ type Watching struct {
 	Path    string
 	Shallow bool   // only the entries of the directory itself
 	Initial bool   // first report what exists already
-	From    string // continue after the event with this token; "": start now
+	From    string // continue after the event with this token; if empty, start now
 
 	Patience time.Duration     // see Attachment.Patience
 	Notice   func(text string) // see Attachment.Notice
 }
 
-// maxEvent limits an event, in bytes. An event contains up to two paths, and JSON can need six
-// bytes for one byte of a path.
+// maxEvent is the maximum size of an event, in bytes. An event contains up to two paths, and JSON can need
+// six bytes for one byte of a path.
 const maxEvent = 128 << 10
 
 // Watch calls each() for every event, in order. It returns when the context ends, each() fails or
@@ -42,7 +42,7 @@ func (c *Client) Watch(ctx context.Context, w Watching, each func(wire.WatchEven
 	})
 }
 
-// watcher is one call of Watch.
+// watcher holds the state of one Watch call.
 type watcher struct {
 	client *Client
 	Watching

@@ -19,12 +19,13 @@ func (c *Client) Workspaces(ctx context.Context) (*wire.Workspaces, error) {
 	return c.workspaces(ctx, "")
 }
 
-// MeasuredWorkspaces is like Workspaces, but also asks for their usage. That can take ten seconds.
+// MeasuredWorkspaces is like Workspaces, but also asks for their disk usage. That can take ten seconds.
 func (c *Client) MeasuredWorkspaces(ctx context.Context) (*wire.Workspaces, error) {
 	return c.workspaces(ctx, "?usage=1")
 }
 
-// workspaces checks the names, because scripts pass them to other commands.
+// workspaces fetches the list. It validates the workspace names, because scripts pass them to other
+// commands.
 func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces, error) {
 	var out wire.Workspaces
 	err := c.call(ctx, http.MethodGet, wire.PathWorkspaces+query, nil, &out)

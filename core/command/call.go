@@ -66,7 +66,7 @@ func (c *Call) Typed(name string) bool {
 	return slices.ContainsFunc(c.line.normal, func(f string) bool { return strings.HasPrefix(f+"=", "--"+name+"=") })
 }
 
-// external returns the commands of App.External that no command of the program hides.
+// external returns the commands of App.External that are not shadowed by a built-in command.
 func (a *App) external() []*Command {
 	if a.External == nil {
 		return nil

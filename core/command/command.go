@@ -32,8 +32,8 @@ type App struct {
 	Flags    []cli.Flag // the flags that every command has
 	Commands []*Command
 	Topics   []Topic
-	// Examples has the examples for the help. A line such as "== file cat" starts those of one command.
-	// Each example is one line of comment that starts with "# ", and then the lines to type.
+	// Examples holds the examples that the help shows. A line such as "== file cat" starts the section for
+	// one command. Each example is a comment line that starts with "# ", followed by the lines to type.
 	Examples string
 
 	// Signals makes SIGINT and SIGTERM cancel the context of a command. It is false for a
@@ -43,8 +43,8 @@ type App struct {
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)
 	// External, if set, returns commands that other programs implement. It is called only for help,
-	// completion and unknown commands. Their Run gets the flags before the command's name as flags, and
-	// all words except that name as arguments.
+	// completion and unknown commands. For such a command, only the flags before its name are parsed.
+	// Call.Args holds every word except the name, including those flags.
 	External func() []*Command
 }
 
@@ -57,7 +57,7 @@ type Rest int
 const (
 	RestJoined   Rest = iota // the words after `--` are additional arguments
 	RestRequired             // the words after `--` are the command to run on the machine; at least one is required
-	RestFollows              // as in ssh, the command to run begins at the first word after the arguments that is not a flag
+	RestFollows              // as in ssh, the remote command starts at the first non-flag word after the arguments
 )
 
 // Command is one command, or a group of commands when Sub is set.
@@ -71,9 +71,9 @@ type Command struct {
 	Min     int // the minimum number of arguments
 	Max     int // the maximum number of arguments; negative: no limit
 	Rest    Rest
-	// Instead has the flags that replace the arguments before `--`, as --all replaces the name of a
-	// machine. If one of them is set, no argument is allowed before `--`. Instead is used only with
-	// RestRequired.
+	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a
+	// machine name. If one of these flags is set, no argument is allowed before `--`. The field applies
+	// only to RestRequired.
 	Instead []cli.Flag
 	Sub     []*Command
 	// Verbs are subcommands of a command that can also run without one. If the first argument is the
@@ -82,8 +82,8 @@ type Command struct {
 	Hidden bool // help does not list it
 
 	Run func(ctx context.Context, c *Call) error
-	// Raw replaces Run for a command whose arguments another program parses. args has all
-	// words after the command's name.
+	// Raw replaces Run for a command whose arguments another program parses. "args" holds all words after
+	// the command's name.
 	Raw func(ctx context.Context, io IO, args []string) int
 	// NoConfig skips the configuration, for a command that must work even if the
 	// configuration is invalid.
@@ -93,14 +93,14 @@ type Command struct {
 	FailureExit int
 }
 
-// IO has the streams, the environment and the signals of a program.
+// IO holds the streams, the environment and the signals of a program.
 type IO struct {
 	Stdin  io.Reader
 	Stdout io.Writer
 	Stderr io.Writer
 	Getenv func(string) string
-	// Notify relays signals to c until stop() is called, like signal.Notify. If it is nil, the signals
-	// are those of this process.
+	// Notify relays signals to c until stop() is called, like signal.Notify. If it is nil, this process's
+	// signals are used.
 	Notify func(c chan<- os.Signal, sig ...os.Signal) (stop func())
 	// Dir is the directory in which the person runs the command. If Dir is empty, the working
 	// directory of this process is used.
@@ -125,8 +125,8 @@ func OS() IO {
 	return IO{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv}
 }
 
-// Call is one call of a command. The embedded context reads the flags, with String, Bool,
-// IsSet and so on.
+// Call is one invocation of a command. The embedded context reads the flags, with String, Bool, IsSet and
+// so on.
 type Call struct {
 	*cli.Context
 	Stdin  io.Reader
@@ -189,8 +189,7 @@ func (c *Call) Arg(i int) string {
 	return ""
 }
 
-// File returns the path of a file that the person has named, which can be relative to the person's
-// working directory.
+// File resolves a file name against the person's working directory.
 func (c *Call) File(name string) string {
 	if c.dir == "" || filepath.IsAbs(name) {
 		return name
@@ -198,7 +197,8 @@ func (c *Call) File(name string) string {
 	return filepath.Join(c.dir, name)
 }
 
-// Bool returns the value of a flag. --jsonl turns --json off, so that no command mixes both formats.
+// Bool returns the value of a boolean flag. --jsonl turns --json off, so that no command mixes both
+// formats.
 func (c *Call) Bool(name string) bool {
 	return c.Context.Bool(name) && (name != "json" || !c.Context.Bool("jsonl"))
 }

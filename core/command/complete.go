@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// This file finds the words that can continue a command line. The table of commands is the only
-// source: a new command or flag completes without further code.
+// This file finds the words that can continue a command line. The table of commands is the only source:
+// completion works for a new command or flag without extra code.
 //
 // The invariants:
 //
@@ -39,24 +39,24 @@ type Candidate struct{ Word, Description string }
 // Slot describes the word at the cursor.
 type Slot struct {
 	Command string // the full name of the command, such as "file cat"
-	Flag    string // the flag that takes the word as its value; "": the word is an argument
+	Flag    string // the flag whose value is being completed; empty for an argument
 	Name    string // the name of the value in the help, such as MACHINE or MACHINE…|SELECTOR
 	Word    string // the text that the person has typed so far
 }
 
-// Takes reports whether one of the names is an alternative in s.Name.
+// Takes reports whether s.Name, a list of alternatives separated by "|", includes any of the names.
 func (s Slot) Takes(names ...string) bool {
 	plain := strings.NewReplacer("[", "", "]", "", "…", "").Replace(s.Name)
 	return slices.ContainsFunc(strings.Split(plain, "|"), func(n string) bool { return slices.Contains(names, n) })
 }
 
-// Completer finds the candidates that the table of commands cannot know. Both functions can be nil.
+// Completer finds the candidates that cannot be derived from the command table. Both functions can be nil.
 // They can return candidates that do not start with the typed text.
 type Completer struct {
-	// Values returns the candidates for an argument or the value of a flag. c has the flags and
-	// arguments before the cursor. files asks the shell for local files if no candidate fits.
+	// Values returns the candidates for an argument or the value of a flag. c holds the flags and arguments
+	// before the cursor. If "files" is true and no candidate matches, the shell completes local file names.
 	Values func(ctx context.Context, c *Call, s Slot) (found []Candidate, files bool)
-	// External returns the candidates for the last of the words after an external command.
+	// External completes the last word on the command line of an external command.
 	External func(ctx context.Context, c *Call, name string, words []string) []Candidate
 }
 
@@ -66,14 +66,15 @@ type completion struct {
 	files bool
 }
 
-// complete returns the candidates for the last word. words does not contain the program's name.
+// complete returns the candidates for the last word. "words" does not include the program's name.
 func (a *App) complete(ctx context.Context, with Completer, std IO, words []string) completion {
 	ctx, cancel := context.WithTimeout(ctx, completeWithin)
 	defer cancel()
 	std.Stdin, std.Stdout, std.Stderr = strings.NewReader(""), io.Discard, io.Discard
 	before, word := words[:len(words)-1], words[len(words)-1]
 	answer := make(chan completion, 1)
-	// No context interrupts a read from a dead file server. This goroutine then ends with the process.
+	// A read from a dead file server cannot be canceled. In that case the goroutine runs until the process
+	// exits.
 	go func() { answer <- a.candidates(ctx, with, std, before, word) }()
 	select {
 	case <-ctx.Done():
@@ -83,7 +84,8 @@ func (a *App) complete(ctx context.Context, with Completer, std IO, words []stri
 		slices.SortStableFunc(c.found, func(x, y Candidate) int { return strings.Compare(x.Word, y.Word) })
 		c.found = slices.CompactFunc(c.found, func(x, y Candidate) bool { return x.Word == y.Word })
 		if n := len(c.found); n > MaxCandidates {
-			// The shell inserts the common start of all candidates. With the last one, that start stays correct.
+			// The shell inserts the common prefix of all candidates. Keep the last candidate, so that
+			// truncating the sorted list does not change that prefix.
 			c.found = append(c.found[:MaxCandidates-1], c.found[n-1])
 		}
 		c.files = c.files && len(c.found) == 0
@@ -91,9 +93,9 @@ func (a *App) complete(ctx context.Context, with Completer, std IO, words []stri
 	}
 }
 
-// offerable reports whether a candidate continues the typed text and is safe in every shell. A name
-// must not turn into a flag. Backslashes and back quotes are refused, because a shell removes one
-// level of their quoting inside `…`.
+// offerable reports whether a candidate continues the typed text and is safe in every shell. A candidate
+// may start with a dash only if the person typed one, so that a name is never mistaken for a flag.
+// Backslashes and back quotes are refused, because a shell removes one level of their quoting inside `…`.
 func offerable(candidate, typed string) bool {
 	return candidate != "" && len(candidate) <= maxCandidate && strings.HasPrefix(candidate, typed) &&
 		(candidate[0] != '-' || typed != "") && utf8.ValidString(candidate) &&

@@ -244,7 +244,8 @@ func listFlags(w io.Writer, heading string, flags []cli.Flag) {
 	}
 }
 
-// describeFlag returns how a flag is typed, and its description with the default and the variable.
+// describeFlag returns a flag's syntax and its description, including the default value and the environment
+// variable.
 func describeFlag(f cli.Flag) (head, usage string) {
 	var names []string
 	for _, n := range namesOf(f) {

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/interrupt"
 )
 
-// runInterruptible runs a command with a context that SIGINT and SIGTERM cancel. A canceled command
-// can still block. If the signals are those of this process, the process therefore ends at the second
-// signal, or when nobody reads its output.
+// runInterruptible runs a command with a context that SIGINT and SIGTERM cancel. A canceled command can
+// still block. So, unless the signals are relayed from another process, this process exits on the second
+// signal or when nobody reads its output.
 func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -39,7 +39,7 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 		}
 	})
 	finish := sync.OnceFunc(func() { close(done); wg.Wait() })
-	defer finish() // fleet-host survives the panic of a command
+	defer finish() // also runs after a panic, from which fleet-host recovers
 	exit := a.run(ctx, args, std)
 	finish()
 	if own && exit == fault.Interrupted {
@@ -73,7 +73,8 @@ func (c *Call) AtAbort(f func()) {
 	}
 }
 
-// followsFromInterrupt reports whether an interrupt can be the cause of an error that does not say so.
+// followsFromInterrupt reports whether err may be a side effect of an interrupt, such as a broken
+// connection.
 func followsFromInterrupt(err error) bool {
 	f := fault.Of(err)
 	return f.Code == fault.CodeFailure || f.Exit == fault.Unreachable || f.Exit != fault.Interrupted && errors.Is(err, context.Canceled)

@@ -25,11 +25,10 @@ type invocation struct {
 	missing bool   // the command line names a command that does not exist
 	unknown string // the name of the command that does not exist; it can be empty
 
-	lacksValue cli.Flag // the last word is this flag, and its value is missing
+	lacksValue cli.Flag // set if the line ends with a flag that still needs its value
 }
 
-// resolve finds the command and normalizes the flags. Flags of the whole program can come before
-// the command's name.
+// resolve finds the command and normalizes the flags. Global flags can come before the command's name.
 func (a *App) resolve(line []string) (*invocation, error) {
 	inv := &invocation{flags: a.Flags}
 	table, args := a.Commands, line
@@ -125,9 +124,9 @@ func (a *App) resolve(line []string) (*invocation, error) {
 	return inv, nil
 }
 
-// program returns the words of a remote command that a person typed without `--`. A single word can
-// be a whole command line, because ssh passes such a word to a shell. If it has shell syntax, sh -c
-// runs it. Otherwise program splits it at spaces.
+// program returns the words of a remote command that a person typed without `--`. A single word can be a
+// whole command line, because ssh passes such a word to a shell. If it has shell syntax, sh -c runs it.
+// Otherwise it is split at spaces.
 func program(words []string) []string {
 	if len(words) != 1 || strings.TrimSpace(words[0]) == "" {
 		return words
@@ -149,9 +148,8 @@ func (inv *invocation) most() int {
 	return inv.leaf.Max
 }
 
-// earlyFlag returns the error for a flag that belongs to a command but was typed before the name of
-// that command. It returns nil if args[0] is not such a flag. table has the commands that can
-// follow.
+// earlyFlag returns the error for a flag that belongs to a command but was typed before the name of that
+// command. It returns nil if args[0] is not such a flag. "table" lists the commands that can follow.
 func (a *App) earlyFlag(line, args []string, table []*Command) error {
 	for n := 1; n <= 2 && n < len(args); n++ { // n is the number of words: the flag alone, or the flag and its value
 		flags, end := a.Flags, n
@@ -182,8 +180,8 @@ func plain(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
 }
 
-// Quote joins words to a command line for a POSIX shell. It quotes only the words that need
-// quotes, and replaces control characters.
+// Quote joins words into a command line for a POSIX shell. It quotes only the words that need quotes, and
+// replaces control characters.
 func Quote(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
@@ -206,7 +204,7 @@ func (a *App) verb(inv *invocation, args []string) []string {
 		case strings.HasPrefix(word, "-"):
 			n, err := trial.flag(args[i:])
 			if err != nil {
-				n = 1 // the command does not have this flag, but the verb can have it; skip this word
+				n = 1 // skip an unknown flag, because it may belong to the verb
 			}
 			i += n
 			continue

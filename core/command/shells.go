@@ -20,8 +20,8 @@ var (
 	fishScript string
 )
 
-// CompletionCommand returns the command that prints the completion script of a program. The script
-// calls the command of CompleteCommand.
+// CompletionCommand returns the command that prints the completion script of a program. The script calls
+// the hidden __complete command (see CompleteCommand).
 func CompletionCommand(group string) *Command {
 	return &Command{Name: "completion", Group: group, Args: "SHELL", Summary: "print the completion script for bash, zsh or fish", Min: 1, Max: 1, NoConfig: true,
 		Help: "The packages and make install put these scripts where the shells find them. Otherwise, load the script in the start-up file of your shell.",
@@ -107,10 +107,10 @@ func splitLine(line string) (words []string, quote byte) {
 	return append(words, string(word)), quote
 }
 
-// bashLine returns the line of a candidate for bash, which inserts the text unchanged. kept is the
-// start of the word that stays on the command line, and quote is the quotation mark that is open after
-// it. Inside quotes, readline adds and removes quotation marks by itself. A candidate that needs further
-// quoting there is therefore left out, and the result is "".
+// bashLine formats a candidate for bash, which inserts the text unchanged. "kept" is the prefix of the word
+// that bash does not replace, and "quote" is the quotation mark that is still open at that point. Inside
+// quotes, readline adds and removes quotation marks by itself. A candidate that needs further quoting there
+// is therefore left out, and the result is "".
 func bashLine(candidate, kept string, quote byte) string {
 	rest, ok := strings.CutPrefix(candidate, kept)
 	switch {

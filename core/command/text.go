@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// This file makes the text of other computers safe to print. Names, errors and reports come from
-// planes, machines and SSH servers, and a terminal executes the control characters in them.
+// This file makes text from other computers safe to print. Names, errors and reports come from planes,
+// machines and SSH servers, and a terminal executes the control characters in them.
 //
-// The invariant: a control character reaches standard output or standard error only if fleet wrote
-// it in a constant. Nobody has to remember this, because a Text is not an io.Writer. It has these
-// ways to print:
+// The invariant: a control character reaches standard output or standard error only if fleet wrote it in a
+// constant. The compiler helps to enforce this, because a Text is not an io.Writer. It has these ways to
+// print:
 //
 //   - Printf escapes the control characters of the arguments, but not those of the format. A name
 //     with a line break therefore cannot look like a second line. Println and Columns escape
@@ -29,7 +29,7 @@ import (
 //     as files and the output of remote commands; escape sequences that are constants; and text
 //     that package printable has returned.
 
-// Text is a stream for people: the standard output or standard error of a command.
+// Text is a stream of human-readable output: the standard output or standard error of a command.
 type Text struct {
 	w      io.Writer
 	failed atomic.Pointer[error] // the first error of Printf, Println or Columns
@@ -60,8 +60,8 @@ func (t *Text) record(err error) error {
 	return err
 }
 
-// firstError returns the error of the first failed write. A command whose output is incomplete thus
-// fails, even if it checks no write.
+// firstError returns the error of the first failed write. A command whose output is incomplete thus fails,
+// even if it ignores write errors.
 func (t *Text) firstError() error {
 	if err := t.failed.Load(); err != nil {
 		return *err
@@ -69,8 +69,8 @@ func (t *Text) firstError() error {
 	return nil
 }
 
-// Buffered returns a Text that prints nothing until flush() is called. flush() returns the first
-// error of a write.
+// Buffered returns a Text that prints nothing until flush() is called. flush() returns the first write
+// error.
 func (t *Text) Buffered() (b *Text, flush func() error) {
 	w := bufio.NewWriter(t.w)
 	return &Text{w: w}, w.Flush
@@ -131,8 +131,8 @@ func (a argument) Format(f fmt.State, verb rune) {
 	io.WriteString(f, printable.Line(fmt.Sprintf(fmt.FormatString(f, verb), a.v)))
 }
 
-// Paragraph is an argument of Printf that can have several lines. Each line after the first starts
-// with Indent, so that it cannot look like a line of fleet.
+// Paragraph is an argument of Printf that can have several lines. Each line after the first starts with
+// Indent, so that it cannot look like one of fleet's own messages.
 type Paragraph struct{ Text, Indent string }
 
 func (p Paragraph) clean() string {

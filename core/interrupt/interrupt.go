@@ -1,5 +1,5 @@
-// Package interrupt helps fleet to end after a signal that it has caught. It does nothing before the
-// signal, and imports no package that is slow to start. It does not know what the commands do.
+// Package interrupt helps fleet exit after it catches a signal. The package does no work until then, and
+// has no imports that slow down startup. It does not know what the commands do.
 package interrupt
 
 import (
@@ -46,9 +46,9 @@ func stalled(f *os.File) bool {
 	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && full(f, stalledAfter)
 }
 
-// StopScript ends this process by SIGINT if it is a step of a script in the foreground of a terminal.
-// After Ctrl-C, bash stops a script only if the current step has died of this signal. In all other
-// cases StopScript returns, because a program that sends SIGINT expects the exit code 130.
+// StopScript kills this process with SIGINT if it runs as a step in a foreground shell script. After
+// Ctrl-C, bash stops a script only if the current step has died of this signal. In all other cases
+// StopScript returns, because a program that sends SIGINT expects the exit code 130.
 //
 // Call StopScript just before an exit with the code 130. sig is the signal that this process caught.
 func StopScript(sig os.Signal) {
@@ -58,7 +58,7 @@ func StopScript(sig os.Signal) {
 	}
 	signal.Reset(syscall.SIGINT)
 	syscall.Kill(os.Getpid(), syscall.SIGINT)
-	time.Sleep(time.Second) // another thread can get the signal
+	time.Sleep(time.Second) // wait, because the signal may be delivered to another thread
 }
 
 // foreground returns the foreground process group of the controlling terminal, or -1.

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Address is what this computer has recorded about a machine's address for orders. The address
-// never comes from the plane (R37). Each machine has a file of its own, because fleet compares the
-// address at every three-way match and a person can have thousands of machines.
+// Address is what this computer has recorded about a machine's order address. The address never comes from
+// the plane (R37). Each machine has a file of its own, because fleet compares the address at every
+// three-way match and a person can have thousands of machines.
 type Address struct {
-	Name string `json:"name,omitempty"` // the machine's name at the time when a person recorded the address; empty: the machine has reported it
+	Name string `json:"name,omitempty"` // the machine's name when a person entered the address; otherwise empty
 	// Value is the text of an order.Address. It is empty if the agent is too old for orders.
 	Value   string `json:"value"`
-	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty: a person recorded it
+	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
 }
 
 const addressDir = "addresses"
@@ -44,9 +44,9 @@ func (p *Plane) KeepAddress(machine string, a Address) error {
 	return writeJSON(filepath.Join(dir, machine), a)
 }
 
-// LearnAddress records what a machine reported in a three-way match: its address, and the version
-// of its agent. If the machine reports no address, a known one stays unless the version has
-// changed: an agent that has just started does not report its address yet.
+// LearnAddress records what a machine reported in a three-way match: its address, and the version of its
+// agent. If the machine reports no address, the stored address is kept unless the version has changed,
+// because an agent that has just started does not report its address yet.
 func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	known, err := p.Address(machine)
 	if err != nil {
@@ -58,8 +58,8 @@ func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	return known, p.KeepAddress(machine, known)
 }
 
-// copyAddresses adds the addresses of another login for machines that have none here. If one
-// address cannot be copied, it copies the others nevertheless, and returns the first error.
+// copyAddresses copies the addresses that p lacks from another login. It continues after a failure and
+// returns the first error.
 func (p *Plane) copyAddresses(from *Plane) error {
 	all, err := os.ReadDir(filepath.Join(from.dir, addressDir))
 	if os.IsNotExist(err) {

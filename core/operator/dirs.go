@@ -103,8 +103,8 @@ func (d Dirs) Runtime() (string, error) {
 // private creates the directory if it is missing. It refuses a symbolic link, and a directory
 // that belongs to another user or that others can open.
 func (d Dirs) private(dir string) (string, error) {
-	// Usually the directory exists. This fast path matters, because one command calls private
-	// several times.
+	// Usually the directory exists. This fast path matters, because one command calls this method several
+	// times.
 	if err := d.owned(dir); err == nil {
 		return dir, nil
 	} else if !errors.Is(err, fs.ErrNotExist) {

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Host is the meaning of a HOST argument.
+// Host is a resolved HOST argument.
 type Host struct {
 	Destination string
 	Flags       sshconfig.Flags
@@ -18,8 +18,9 @@ type Host struct {
 }
 
 // FindHost interprets a HOST argument and the ssh flags of the command line. The exact name or ID of a
-// linked machine means its link. The argument stays an SSH destination if the SSH configuration has a host
-// of that name, or if a flag other than -i describes the connection. FindHost never asks the plane.
+// linked machine resolves to that machine's link. However, the argument is treated as an SSH destination if
+// the SSH configuration has a host of that name, or if a flag other than -i describes the connection.
+// FindHost never asks the plane.
 func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (Host, error) {
 	typed, route := Host{Destination: word, Flags: flags}, flags
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
@@ -41,7 +42,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 		return typed, err
 	}
 	if ambiguous != nil {
-		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host of this name", word)
+		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host with this name", word)
 	}
 	h := Host{Destination: l.Host, Scope: l.Scope}
 	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {

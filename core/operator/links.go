@@ -52,8 +52,8 @@ func (p *Plane) Links() ([]Link, error) {
 	return out, nil
 }
 
-// SaveLink adds or replaces the link of l.Machine. It removes links of other machines to the
-// same data directory. They are outdated, because a directory holds only one machine.
+// SaveLink adds or replaces the link of l.Machine. It removes any other link that points to the same host
+// and data directory, because a directory holds only one machine.
 func (p *Plane) SaveLink(ctx context.Context, l Link) error {
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		maps.DeleteFunc(m, func(_ string, old Link) bool {
@@ -82,7 +82,7 @@ func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Lin
 	})
 }
 
-// copyLinks adds the links of another login for machines that have none here.
+// copyLinks copies the links that p lacks from another login.
 func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	links, err := from.Links()
 	if err != nil || len(links) == 0 {

@@ -10,9 +10,8 @@ import (
 	"fleet.example/fleet/core/durable"
 )
 
-// linkWriter combines the changes of links that wait at the same time into one write. A command for
-// many machines therefore does not compete with itself for the lock of the file. Each change is
-// durable when updateLinks returns.
+// linkWriter combines concurrent link changes into one write. A command for many machines therefore does
+// not compete with itself for the file lock. Each change is durable when updateLinks returns.
 type linkWriter struct {
 	writing sync.Mutex // held during a write; guards linkChange.err
 	mu      sync.Mutex // guards waiting
@@ -36,11 +35,11 @@ func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) e
 	w.writing.Lock()
 	defer w.writing.Unlock()
 	w.mu.Lock()
-	changes := w.waiting // without own, if an earlier write has taken it
+	changes := w.waiting // may not include this call's change, if an earlier write already applied it
 	w.waiting = nil
 	w.mu.Unlock()
 	if len(changes) > 0 {
-		// The end of one caller must not fail the others. UpdateJSON has its own deadline.
+		// Canceling one caller must not make the others fail. UpdateJSON has its own deadline.
 		err := p.writeLinks(context.WithoutCancel(ctx), changes)
 		for _, c := range changes {
 			c.err = err

@@ -1,8 +1,7 @@
-// Package operator has everything that the commands of a person share: the settings (flags, then
-// FLEET_* variables, then the person's config.toml, then /etc/fleet/config.toml), and the state
-// that fleet keeps between two commands. The state says which planes fleet knows, the login session
-// at each, which SSH destination reaches which machine, and the last audit entry that was seen.
-// Every file is private and is replaced as a whole.
+// Package operator holds what all workstation commands share: the settings (flags, then FLEET_* variables,
+// then the person's config.toml, then /etc/fleet/config.toml), and the state that fleet keeps between two
+// commands. The state consists of the known planes, their login sessions, each machine's SSH destination,
+// and the last audit entry seen. Every file is private and is replaced as a whole.
 //
 // The package links neither SSH nor gRPC, so that fleet-front starts quickly.
 package operator

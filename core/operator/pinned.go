@@ -14,9 +14,10 @@ import (
 
 // A URL and a pin identify a plane, so a computer with a token needs no login.
 //
-// The invariants: fleet stores a root certificate only after the plane has presented a chain that
-// matches the pin, and sends no token before that. A pin is never ignored. Only fleet login replaces
-// the root of a person's login, so a stray variable cannot send the login session to another server.
+// The invariants: fleet stores a root certificate only after the plane has presented a chain that matches
+// the pin, and sends no token before that. A pin is never ignored. Only `fleet login` can replace the root
+// certificate that is stored with a login, so a stray variable cannot send the login session to another
+// server.
 
 // RootsOfPin returns the root certificate that the plane presents for a pin, in PEM. The pin "system"
 // stands for the root certificates of the operating system.

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// CommonFlags returns the flags of all commands of fleet.
+// CommonFlags returns the flags that every fleet command accepts.
 func CommonFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "plane", Usage: "`URL` of the plane (default: the plane of the last login)", EnvVars: []string{"FLEET_PLANE"}},
@@ -105,7 +105,8 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 	return values, from, nil
 }
 
-// unreadableSettings names the file or directory that denies access to a configuration file.
+// unreadableSettings returns the error for an unreadable configuration file. The hint names the file or
+// directory that blocks access.
 func unreadableSettings(d Dirs, path string, err error) error {
 	for !Exists(path) && path != "/" {
 		path = filepath.Dir(path)
@@ -117,7 +118,7 @@ func unreadableSettings(d Dirs, path string, err error) error {
 	return f.WithHint("your account needs read access to %s", path)
 }
 
-// SSHFlags returns the flags of ssh that every command with a HOST argument accepts.
+// SSHFlags returns the ssh flags that every command with a HOST argument accepts.
 func SSHFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "F", Usage: "ssh configuration `FILE`"},

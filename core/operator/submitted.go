@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// The plane cannot read the commands of orders. fleet therefore keeps the commands of the orders
-// that were submitted on this computer, without their environment and input. The limits below
-// apply to all orders for one plane. When a limit is reached, fleet removes the oldest commands.
+// The plane cannot read an order's command. fleet therefore keeps a local copy of each command that it
+// submits, without the environment and input. The limits below apply to all orders for one plane. When a
+// limit is reached, fleet removes the oldest commands.
 const (
 	submittedFor   = 30 * 24 * time.Hour // as long as the plane keeps an order that has ended
 	maxSubmitted   = 10_000
@@ -45,7 +45,7 @@ func (p *Plane) Submitted(machine, id string) []wire.Exact {
 		return nil
 	}
 	var s Submitted
-	// On some file systems, two IDs that differ only in upper and lower case have the same file.
+	// On some file systems, two IDs that differ only in letter case map to the same file.
 	if durable.ReadJSON(filepath.Join(p.dir, submittedDir, machine+"."+id), &s) != nil || s.ID != id {
 		return nil
 	}

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/planeclient"
 )
 
-// URLs are the URLs of a plane that the person has named or signed on this computer. The plane
-// also reports its URLs, but a plane that was taken over could report those of another one.
-// The file urls.json holds them, because older versions of fleet refuse unknown fields in plane.json.
+// URLs are the URLs of a plane that the person has named or signed on this computer. The plane also reports
+// its URLs, but a compromised plane could report another plane's URLs. The list is stored separately, in
+// urls.json, because older versions of fleet refuse unknown fields in plane.json.
 type URLs struct {
 	Known []string `json:"known"`
 	// To is the URL to which the person last moved the plane, or "".
@@ -51,8 +51,8 @@ func (p *Plane) otherLogins() (all []*Plane) {
 	return all
 }
 
-// KeepURLs adds URLs of the plane that the person has named or signed. The parameter to is the URL
-// to which the person moves the plane. If it is "", the previous one stays.
+// KeepURLs adds URLs of the plane that the person has named or signed. If "to" is not empty, it is recorded
+// as the URL to which the person is moving the plane.
 func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
 	var u URLs
 	return durable.UpdateJSON(ctx, p.file("urls.json"), &u, func() error {

@@ -1,5 +1,5 @@
-// Package printable makes the text of other computers and programs safe to print. A terminal would
-// execute the control characters in it.
+// Package printable makes text from other computers and programs safe to print. A terminal would execute
+// the control characters in it.
 //
 // Commands print through command.Text, which uses this package. Use it directly only for other
 // writers, such as loggers. It imports only the standard library, because small programs link it.
@@ -80,17 +80,17 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 	return dst
 }
 
-// Lines returns a writer for text of several lines that another computer or program wrote, and for
-// JSON. Line breaks and tabs stay as they are. All other control characters and invisible
-// characters are escaped. If a write ends in the middle of a character or of a line break, the
-// writer prints that part with the next write. It is safe for concurrent use.
+// Lines returns a writer for multi-line text from another computer or program, and for JSON. Line breaks
+// and tabs stay as they are. All other control characters and invisible characters are escaped. If a write
+// ends in the middle of a character or of a line break, the writer prints that part with the next write. It
+// is safe for concurrent use.
 func Lines(w io.Writer) io.Writer { return &lineWriter{w: w} }
 
 type lineWriter struct {
 	w io.Writer
 
 	mu   sync.Mutex
-	kept []byte // the incomplete end of the last write, which is printed with the next write: a part of a character, or \r
+	kept []byte // a partial character or \r, held back until the next write
 }
 
 func (l *lineWriter) Write(p []byte) (int, error) {

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Of returns how long a response asks the client to wait, from 0 to limit. A date counts from the
-// response's own Date, because the local clock can be wrong.
+// Of returns how long a response asks the client to wait, from 0 to limit. A date is interpreted relative
+// to the response's Date header, because the local clock can be wrong.
 func Of(h http.Header, limit time.Duration) time.Duration {
 	value := strings.TrimSpace(h.Get("Retry-After"))
 	if s, err := strconv.ParseFloat(value, 64); err == nil && s > 0 && !math.IsInf(s, 0) {

@@ -1,9 +1,9 @@
-// Package host is the program fleet-host. It runs the commands that need SSH or plugins,
-// and the server that shares SSH connections. fleet-front starts it with its own
-// arguments, as git starts its helpers. People never start it themselves.
+// Package host is the program fleet-host. It runs the commands that need SSH or plugins, and the server
+// that shares SSH connections. fleet-front starts it and passes the command line on, as git starts its
+// helpers. People never start it themselves.
 //
-// The names, flags and help texts of the commands are in package cli. A command that needs
-// neither SSH nor plugins has its function there too.
+// The names, flags and help texts of the commands are in package cli. A command that needs neither SSH nor
+// plugins is also implemented there.
 package host
 
 import (
@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/operator"
 )
 
-// Build has the values that the linker sets in this program.
+// Build holds the values that the linker sets in this program.
 type Build struct {
 	Version string
 	// ArtifactSigner is a public key in authorized_keys format, or "". fleet trusts artifacts that are
@@ -26,7 +26,7 @@ type Build struct {
 // Main runs fleet-host and returns its exit code.
 func Main(args []string, std command.IO, b Build) int {
 	app := &command.App{
-		// Messages name the program fleet, because people typed that name.
+		// Messages use the name "fleet", because that is what the person typed.
 		Name: "fleet", Summary: "the commands that need SSH or plugins", Version: b.Version,
 		Flags: operator.CommonFlags(), Signals: true, Examples: cli.Examples,
 		Config:   func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(std.Getenv)) },
@@ -52,13 +52,13 @@ var functions = map[string]function{
 	"artifact bundle": runArtifactBundle, "artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
 }
 
-// bare is like functions, for the commands that can run without the person's directories.
+// bare is like the "functions" map, but for commands that can run without the person's directories.
 var bare = map[string]func(ctx context.Context, b Build, c *command.Call) error{
 	"plugin relay": runPluginRelay, "artifact build": runArtifactBuild, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
 }
 
-// attach returns the commands of the table that have no function in package cli. It gives each of
-// them the function that is listed in functions or bare.
+// attach returns the commands that package cli declares but does not implement. It sets each command's Run
+// from the "functions" or "bare" map.
 func attach(b Build, table []*command.Command, group string) []*command.Command {
 	var out []*command.Command
 	for _, c := range table {
@@ -85,5 +85,5 @@ func attach(b Build, table []*command.Command, group string) []*command.Command 
 	return out
 }
 
-// destination is the argument HOST.
+// destination returns the HOST argument.
 func destination(c *command.Call) string { return strings.TrimSpace(c.Arg(0)) }

@@ -32,8 +32,8 @@ func runDeny(ctx context.Context, e *env, c *command.Call) error {
 	})
 }
 
-// typedCode returns the argument CODE as wire.NormalCode writes it. It returns an error for a text
-// that cannot be a code, because the plane would count it as a wrong guess.
+// typedCode returns the CODE argument in normalized form. It rejects a malformed code locally, because the
+// plane would count it as a wrong guess.
 func typedCode(c *command.Call) (string, error) {
 	code, ok := wire.NormalCode(c.Arg(0))
 	if !ok {
@@ -42,7 +42,7 @@ func typedCode(c *command.Call) (string, error) {
 	return code, nil
 }
 
-// says returns the report of a machine on one line.
+// says formats a machine's description of itself as one line.
 func says(r wire.EnrollReport) string {
 	return fmt.Sprintf("%s on %s, %s/%s", r.Account, r.Host, r.OS, r.Arch)
 }
@@ -78,7 +78,7 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 		if ok, err := confirm(ctx, c, "Admit it as your machine (yes/no)? "); err != nil {
 			return err
 		} else if !ok {
-			return fault.New(fault.Refused, "not_approved", "not approved; the machine still waits").WithHint("fleet deny %s refuses it", wire.ShowCode(code))
+			return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
 		}
 	}
 	req := wire.CodeRequest{Code: code, Name: c.String("name"), Labels: set}
@@ -101,8 +101,7 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 	})
 }
 
-// showWaiting prints what a machine reports about itself, and warns that nothing proves this
-// report.
+// showWaiting prints what a machine reports about itself, and warns that the report is unverified.
 func showWaiting(c *command.Call, w wire.Enrollment) {
 	r := w.Report
 	c.Notef("The machine with the code %s waits for approval. It reports this about itself, and nobody has vouched for it:", w.Code)

@@ -69,7 +69,7 @@ func runArtifactBuild(ctx context.Context, b Build, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	// Work on a copy, because a build can still be writing to DIR.
+	// Work on a copy, because a build may still be writing to DIR.
 	tmp, err := os.MkdirTemp("", "fleet-artifact-")
 	if err != nil {
 		return err
@@ -176,12 +176,12 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	return links, nil
 }
 
-// describes runs a plugin file to get its description, and returns the SHA-256 of that file.
+// describes is a function that runs a plugin and returns its description and the SHA-256 of its file.
 type describes func(ctx context.Context, path string) (sdk.Description, string, error)
 
-// describeVendor returns the lock entry of a vendor's plugin. content holds the plugin file as it
-// is packed. The plugin is run for its description, with limits for time and output. A plugin for
-// another platform cannot run here, so its description must be in a file beside it.
+// describeVendor returns the lock entry of a vendor's plugin. "content" is the plugin file that goes into
+// the artifact. describeVendor runs the plugin, with time and output limits, to get its description. A
+// plugin for another platform cannot run here, so its description must be in a file beside it.
 func describeVendor(ctx context.Context, ask describes, path, platform string, content []byte) (lock.Entry, error) {
 	hash := sha256.Sum256(content)
 	e := lock.Entry{File: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
@@ -205,7 +205,7 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 		}
 	}
 	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
-		return e, fault.Usagef("%s describes itself as %s; --with needs a probe or service manager whose file has the name that the plugin reports", path, d.FileName())
+		return e, fault.Usagef("%s describes itself as %s; --with needs a probe or service manager whose file name matches the name that it reports", path, d.FileName())
 	}
 	return e, nil
 }

@@ -93,7 +93,7 @@ func currentPin(ctx context.Context, url, rootsPEM string) (_ string, err error)
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil; block, rest = pem.Decode(rest) {
 		root, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return "", fmt.Errorf("cannot read the stored root of the plane: %w", err)
+			return "", fmt.Errorf("cannot read the plane's stored root certificate: %w", err)
 		}
 		pins = append(pins, fmt.Sprintf("sha256:%x", sha256.Sum256(root.RawSubjectPublicKeyInfo)))
 	}

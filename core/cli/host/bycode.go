@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// byCode replaces the client of the plane during an install without a login session. It shows a
-// code, and the plane admits the machine when a logged-in person approves that code (R7). A person
-// with a login session therefore still admits every machine (R8).
+// byCode stands in for the plane client during an install without a login session. It shows a code, and the
+// plane admits the machine when a logged-in person approves that code (R7). Every machine is therefore
+// still admitted by a logged-in person (R8).
 type byCode struct {
 	client *planeclient.Client
 	call   *command.Call
@@ -82,9 +82,8 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	return wire.AdmitAnswer{Machine: b.got.Machine, Generation: b.got.Generation, Status: wire.AdmitNew, Name: b.got.Name, Owner: b.got.Owner}, nil
 }
 
-// Machine returns the machine record from the answer to the approval, because only a person with a
-// login session can request it from the plane. The install compares it with the record that the
-// agent has received.
+// Machine builds the machine record from the approval response, because fetching the record from the plane
+// needs a login session. The installer compares the result with the agent's record.
 func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
 	if id != b.got.Machine || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", b.client.URL())

@@ -51,7 +51,7 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("cannot find the directory of fleet: %w", err)
+		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 	log := hclog.NewNullLogger()
 	if c.Bool("verbose") {
@@ -63,15 +63,15 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 	return e, nil
 }
 
-// notef prints a message with -v.
+// notef prints a message only if -v is set.
 func (e *env) notef(format string, args ...any) {
 	if e.call.Bool("verbose") {
 		e.call.Notef(format, args...)
 	}
 }
 
-// signers returns the keys whose artifacts are trusted: the built-in key, and those that the
-// person added.
+// signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
+// added.
 func (e *env) signers() (artifact.Signers, error) {
 	s, err := artifact.LoadSigners(e.signersFile())
 	if err != nil {

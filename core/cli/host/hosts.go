@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// maxHosts is the most hosts in a file.
+	// maxHosts is the maximum number of hosts in a hosts file.
 	maxHosts = 100_000
-	// maxHostErrors is the most errors that fleet lists for a file.
+	// maxHostErrors is the maximum number of errors that fleet reports for a hosts file.
 	maxHostErrors = 50
 )
 
@@ -90,7 +90,8 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	return out, nil
 }
 
-// checkHost refuses a first word that is no SSH destination, or that comes from another file format.
+// checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
+// inventory formats.
 func checkHost(word string) error {
 	d, err := sshconfig.ParseDestination(word)
 	switch {

@@ -19,11 +19,11 @@ import (
 // manyHosts describes an install for package fanout.
 var manyHosts = fanout.Spec{Does: "install", Previews: true}
 
-// hostsRun is one fleet install --hosts.
+// hostsRun holds the state of one `fleet install --hosts` run.
 //
-// A machine gets the name and the labels of its line only after the install has proved that the machine
-// is on that host (R5). A name or label that the line does not mention stays. A run that fails halfway
-// can be repeated.
+// The name and labels from the hosts file are applied only after the install has proved that the machine is
+// on the listed host (R5). Names and labels that the file omits are left unchanged. A run that fails
+// halfway can be repeated.
 type hostsRun struct {
 	replacer
 	env    *env
@@ -71,7 +71,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	return what, r.settle(ctx, *m, o, at.Notef)
 }
 
-// apply gives m the name and the labels of its line. It returns the changes that it has made.
+// apply gives m the name and labels from the hosts file. It returns the changes that it has made.
 func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := differences(*m, o)
 	if name != nil {
@@ -90,11 +90,12 @@ func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options)
 	return append(name, labels...), nil
 }
 
-// preview says what install would change. It connects to no host, so it knows only linked machines.
+// preview reports what an install would change. It does not connect to the host, so it recognizes only
+// linked machines.
 func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcome, error) {
 	for _, l := range r.byHost[o.Host] {
 		flags, err := sshconfig.FlagsOf(l.SSHArgs)
-		flags.Identities = o.SSH.Identities // another key leads to the same machine
+		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
 		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || o.Scope != "" && o.Scope != l.Scope {
 			continue
 		}
@@ -112,7 +113,7 @@ func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcom
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
 }
 
-// differences compares a machine with its line.
+// differences compares a machine with its entry in the hosts file.
 func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
 	if o.Name != "" && o.Name != m.Name {
 		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.Name}}
@@ -137,7 +138,7 @@ func changeWords(intro string, changes []wire.FieldChange) string {
 	return b.String()
 }
 
-// keptWords names the labels that the machine has and its line lacks.
+// keptWords lists the machine's labels that the hosts file does not mention.
 func keptWords(m wire.Machine, o install.Options) string {
 	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool { _, listed := o.Labels[k]; return listed })
 	if len(kept) == 0 {

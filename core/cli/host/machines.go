@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// deed is the work of update, rollback and uninstall on one machine.
+// deed performs an update, a rollback or an uninstall on one machine.
 type deed func(in *install.Env, ctx context.Context, l operator.Link) (*wire.Install, error)
 
 func runUpdate(ctx context.Context, e *env, c *command.Call) error {
@@ -43,7 +43,7 @@ func whenIdle(ctx context.Context, c *command.Call, in *install.Env, do func(con
 	in.Report = func(s wire.Step) {
 		if s.Name == "idle" {
 			if s.Status == wire.StepFailed {
-				return // this step is not printed, because the error of the command contains the same text
+				return // do not print the step, because the command's error repeats its text
 			}
 			waiting = false
 		}
@@ -66,8 +66,7 @@ func whenIdle(ctx context.Context, c *command.Call, in *install.Env, do func(con
 	}
 }
 
-// onMachines calls do() for every selected machine. done is the text for a success, such as
-// "updated".
+// onMachines calls do() for every selected machine. "done" is the success message, such as "updated".
 func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, done string, do deed) error {
 	sel, err := spec.Parse(c)
 	if err != nil {
@@ -121,8 +120,7 @@ func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, 
 	}, nil)
 }
 
-// doneWords returns the text for the result of one machine. done is the text if something was
-// changed.
+// doneWords describes the result for one machine. It uses the message "done" if something changed.
 func doneWords(done string, doc *wire.Install) string {
 	if n := len(doc.Steps); n > 0 && doc.Steps[n-1].Status == wire.StepSkipped && doc.Steps[n-1].Detail != "" {
 		return doc.Steps[n-1].Detail
@@ -163,8 +161,8 @@ func runLink(ctx context.Context, e *env, c *command.Call) error {
 	})
 }
 
-// attachedElsewhere returns the shared connections to the machine that are in use but go to another
-// destination than the machine's link.
+// attachedElsewhere returns the machine's active shared connections whose destination differs from the one
+// in l.
 func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -28,7 +28,7 @@ const submitAtOnce = 16
 func runOrderSubmit(ctx context.Context, e *env, c *command.Call) error {
 	err := submitOrders(ctx, e, c)
 	if f := fault.Of(err); err != nil && c.Bool("wait") && !errors.As(err, new(*command.Exit)) && f.Exit != fault.Usage && f.Exit != fault.Interrupted {
-		f.Exit = fault.ExecFailure // with --wait, the exit code is that of the order's command, so errors of fleet itself need this code
+		f.Exit = fault.ExecFailure // distinguishes fleet's own errors from the exit code of the order's command
 		return f
 	}
 	return err
@@ -78,9 +78,9 @@ type submitter struct {
 	identity func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error)
 }
 
-// find returns the machine that an argument names. Names come from the plane, so a plane that was
-// taken over could give a name to another machine. find therefore returns an error if this computer
-// knows the machine by another name.
+// find returns the machine that an argument names. Names come from the plane, so a compromised plane could
+// reassign a name to another machine. find therefore returns an error if this computer knows the machine by
+// another name.
 func (s *submitter) find(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 	links, err := s.plane.Links()
 	if err != nil {
@@ -172,23 +172,23 @@ func (s *submitter) submit(ctx context.Context, at *fanout.One) (wire.OrderRecor
 		return none, err
 	}
 	got, err := s.client.SubmitOrder(ctx, sealed)
-	// Record the command of the order, also if the answer is lost, because the plane possibly has the
-	// order then. But if the plane refuses the order, another one with the same ID possibly exists.
-	// Its command must stay recorded.
+	// Record the order's command even if the answer was lost, because the plane may have accepted the
+	// order. Record nothing after a refusal: that could overwrite the command of an existing order with the
+	// same ID.
 	lost := err != nil && fault.Of(err).Exit == fault.Unreachable
 	if err == nil || lost && s.plane.Submitted(o.Machine, o.ID) == nil {
 		if err := s.plane.KeepSubmitted(o.Machine, operator.Submitted{ID: o.ID, Argv: o.Argv}); err != nil {
-			at.Notef("fleet: fleet order show cannot print the command of this order later: %s", err)
+			at.Notef("fleet: cannot save the command of this order, so fleet order show will not print it: %s", err)
 		}
 	}
 	if f := fault.Of(err); lost && f.Hint == "" {
-		return none, f.WithHint("the plane possibly has the order already; repeat the command with --id %s, so that the order runs only once", o.ID)
+		return none, f.WithHint("the plane may already have the order; repeat the command with --id %s, so that the order runs only once", o.ID)
 	}
 	return got, err
 }
 
-// address returns a machine's address for orders. If this computer does not know the address, and
-// if the machine has a link, address asks the machine over SSH.
+// address returns a machine's order address. If this computer does not know the address, and if the machine
+// has a link, the address is fetched over SSH.
 func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address, error) {
 	known, err := s.plane.Address(at.ID)
 	if err != nil {
@@ -219,23 +219,23 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 	if err != nil {
 		why = err.Error()
 	}
-	return order.Address{}, fault.New(fault.Refused, "no_address", "the address of %s for orders is not known, and fleet cannot ask the machine: %s", at.Label(), why).
+	return order.Address{}, fault.New(fault.Refused, "no_address", "the order address of %s is not known, and fleet cannot ask the machine: %s", at.Label(), why).
 		WithHint("run agentd id --audience on the machine, and then here: fleet host audience %s VALUE", name)
 }
 
-// recordAddress records a machine's address for orders after a three-way match.
+// recordAddress records a machine's order address after a three-way match.
 func (e *env) recordAddress(plane, machine string, id wire.Identity) {
 	p, err := e.dirs.OpenPlane(plane)
 	if err != nil {
 		return
 	}
 	if _, err := p.LearnAddress(machine, order.AddressOf(id), id.Version); err != nil {
-		e.notef("cannot record the address for orders: %v", err)
+		e.notef("cannot record the order address: %v", err)
 	}
 }
 
-// runAudience runs `fleet host audience`. It records the address for orders that a person has read
-// on the machine itself.
+// runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
+// machine itself.
 func runAudience(ctx context.Context, e *env, c *command.Call) error {
 	if err := fanout.CheckWord(c.Arg(0)); err != nil {
 		return err
@@ -264,7 +264,7 @@ func runAudience(ctx context.Context, e *env, c *command.Call) error {
 type orderKey struct {
 	env   *env
 	plane *operator.Plane
-	file  string // --sign-key, or "" for the key of the login
+	file  string // --sign-key, or "" for the login key
 
 	mu     sync.Mutex
 	signer ssh.Signer
@@ -288,7 +288,7 @@ func (k *orderKey) sign(at *fanout.One, text []byte) ([]byte, error) {
 	}
 	if strings.HasPrefix(k.signer.PublicKey().Type(), "sk-") {
 		at.Notef("touch your security key to sign the order for %s", at.Label())
-		defer k.drop() // the next order needs a new connection, because waiting for the touch can take longer than this one lasts
+		defer k.drop() // reconnect for the next order, because waiting for the touch may use up the deadline
 	}
 	return artifact.Sign(text, k.signer, wire.NamespaceOrder)
 }
@@ -298,11 +298,11 @@ func (k *orderKey) open() error {
 	if err != nil {
 		return err
 	}
-	// Do not sign with another key of the person. The machine possibly does not accept that key, and
-	// the person would learn this only when the machine fetches the order.
+	// Do not fall back to one of the person's other keys. The machine may not accept it, and the person
+	// would learn this only when the machine fetches the order.
 	if fp := k.plane.Key(); k.file == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
-		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: the key %s of the login is neither in the ssh-agent nor in ~/.ssh", fp).
+		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("name the key with --sign-key FILE")
 	}
 	k.signer, k.done, k.since = signer, done, time.Now()

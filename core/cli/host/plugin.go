@@ -29,7 +29,7 @@ func catalogToChange(b Build, c *command.Call) (*catalog.Catalog, error) {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("cannot find the directory of fleet: %w", err)
+		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 	plugins := catalog.ForSystem(self, catalog.SystemDir)
 	plugins.Version = b.Version
@@ -86,7 +86,7 @@ func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
 	return err
 }
 
-// pluginPath returns the file of the argument, which is a path or the name of a plugin.
+// pluginPath resolves the command's argument, a path or a plugin name, to a file.
 func pluginPath(e *env) (path string, found *catalog.Found, err error) {
 	what := e.call.Arg(0)
 	if strings.ContainsRune(what, filepath.Separator) {

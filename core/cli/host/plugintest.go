@@ -34,7 +34,7 @@ func runPluginTest(ctx context.Context, e *env, c *command.Call) error {
 	case o.Host != "":
 		doc, err = e.testThere(ctx, path, o)
 	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
-		return fault.Usagef("--scope, --fingerprint, --trust and the flags of ssh need --host")
+		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
 		doc, err = e.testHere(ctx, path)
 	}

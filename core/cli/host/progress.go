@@ -35,7 +35,7 @@ type progress struct {
 // spinner.
 const patience = 200 * time.Millisecond
 
-// maxText limits the text beside a spinner, in characters, so that the line fits into 80 columns.
+// maxText is the maximum number of characters beside a spinner, so that the line fits into 80 columns.
 const maxText = 72
 
 func newProgress(c *command.Call) *progress {

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// commands runs commands for the program fleet, over the connections of this process.
+// commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {
 	socket string   // the socket of this process
 	own    []string // the result of ours() for this process

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// question prints lines, and asks the last one as a question.
+// question prints the given lines and waits for a yes or no answer to the last one.
 type question func(ctx context.Context, lines ...string) (bool, error)
 
 // asker returns a function that calls pause() and then prompts the person. It returns nil if the
@@ -68,7 +68,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 	return nil
 }
 
-// precedes reports whether m seems to be a new installation in the place of old. o.Host is "" for a
+// precedes reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
 func precedes(old cli.Namesake, m wire.Machine, o install.Options) bool {
 	if old.Owner != m.Owner {

@@ -70,9 +70,9 @@ func signStatementCommand(b Build) *command.Command {
 	}
 }
 
-// signChangeCommand returns the command that signs one change of rights at the plane, and prints
-// the value of wire.HeaderSignature. fleet-front runs this command. The command refuses to sign
-// anything else.
+// signChangeCommand returns the command that signs a request to change permissions at the plane, and prints
+// the value of wire.HeaderSignature. fleet-front runs this command. The command refuses to sign anything
+// else.
 func signChangeCommand(b Build) *command.Command {
 	return &command.Command{
 		Name: "sign-change", Args: "METHOD PATH SHA256 NONCE", Summary: "sign a request to the plane", Hidden: true, Min: 4, Max: 4,
@@ -108,8 +108,8 @@ func signChangeCommand(b Build) *command.Command {
 
 func unprintable(r rune) bool { return r <= ' ' || r > '~' }
 
-// changeKey returns the key that signs changes at a plane: a security key if touch is true, and
-// otherwise the key of the login.
+// changeKey returns the key that signs changes at a plane: a security key if touch is true, and otherwise
+// the login key.
 func (e *env) changeKey(p *operator.Plane, touch bool) (ssh.Signer, func(), error) {
 	if touch {
 		return e.securityKey(p)
@@ -121,7 +121,7 @@ func (e *env) changeKey(p *operator.Plane, touch bool) (ssh.Signer, func(), erro
 	if err == nil {
 		done()
 	}
-	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: the key %s of the login is neither in the ssh-agent nor in ~/.ssh", p.Key()).
+	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Key()).
 		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", p.URL())
 }
 

@@ -18,9 +18,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// onAgentd runs a command of agentd on every selected machine. read() turns its output into an
-// outcome. If the command removes a key from several machines, a machine that does not have the key
-// is no error.
+// onAgentd runs an agentd command on every selected machine. read() turns its output into an outcome. If
+// the command removes a key from several machines, it is not an error if some of them lack the key.
 func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in []byte, args []string, read func(out []byte) (fanout.Outcome, error), table func([]fanout.Done) error) error {
 	sel, err := spec.Parse(c)
 	if err != nil {
@@ -77,7 +76,7 @@ func runSignersAdd(ctx context.Context, e *env, c *command.Call) error {
 	return onAgentd(ctx, e, c, cli.SignersSpec, keys, args, changed("accepts the key"), nil)
 }
 
-// maxSigners limits the file with new signers, in bytes.
+// maxSigners is the maximum size of a key file, in bytes.
 const maxSigners = 64 << 10
 
 // signersToAdd returns the public keys from the file that --key names. Without --key, it returns
@@ -90,7 +89,7 @@ func signersToAdd(c *command.Call) ([]byte, error) {
 			return nil, err
 		}
 		if p.PublicKey() == "" {
-			return nil, fault.Usagef("--key is missing, and this computer does not know the key of your login")
+			return nil, fault.Usagef("--key is missing, and this computer does not know your login key")
 		}
 		return []byte(p.PublicKey() + "\n"), nil
 	}
@@ -129,8 +128,8 @@ func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {
 	return onAgentd(ctx, e, c, cli.SignersSpec, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
 }
 
-// changed returns a function for the parameter read of onAgentd. It ignores the output, and reports
-// the given words as the outcome.
+// changed returns a "read" callback for onAgentd. The callback ignores the output, and reports the given
+// words as the outcome.
 func changed(words string) func([]byte) (fanout.Outcome, error) {
 	return func([]byte) (fanout.Outcome, error) { return fanout.Outcome{Words: words}, nil }
 }

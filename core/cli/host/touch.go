@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// touching is a client of the plane. If the plane requires a touch to admit a machine, it
-// asks the person to touch their security key.
+// touching is a plane client that asks the person to touch their security key if the plane requires that to
+// admit a machine.
 type touching struct {
 	*planeclient.Client
 	env   *env
@@ -41,8 +41,8 @@ func wantsTouch(err error) bool {
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
 
-// securityKey returns a security key in the ssh-agent: the one that logged in, or else the only
-// one. done() closes the connection to the ssh-agent.
+// securityKey returns a security key in the ssh-agent: the login key if it is one, or else the only
+// security key that is loaded. done() closes the connection to the ssh-agent.
 func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err error) {
 	held, done, err := e.heldKeys()
 	var keys []ssh.Signer

@@ -9,9 +9,8 @@ import (
 	"fleet.example/fleet/transports/direct"
 )
 
-// transport starts a transport plugin. Only the transport with the name direct runs in this
-// process. It just connects by TCP, and starting a plugin process would take longer than
-// connecting.
+// transport starts a transport plugin. Only the "direct" transport runs in this process. It just connects
+// by TCP, and starting a plugin process would take longer than connecting.
 func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
 	if name == direct.Describe("").Name {
 		return ownDirect{th}, nil
@@ -23,7 +22,7 @@ func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) 
 	return t, nil
 }
 
-// ownDirect runs the transport with the name direct in this process.
+// ownDirect runs the "direct" transport in this process.
 type ownDirect struct{ host sdk.TransportHost }
 
 func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {

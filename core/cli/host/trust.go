@@ -53,7 +53,7 @@ func runTrustList(_ context.Context, e *env, c *command.Call) error {
 	return c.Stdout.Columns(rows)
 }
 
-// runTrustRemove accepts a destination, or a host as fleet trust ls shows it.
+// runTrustRemove accepts a destination, or a host as `fleet trust ls` shows it.
 func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 	if err := checkSSH(c); err != nil {
 		return err

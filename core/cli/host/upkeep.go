@@ -26,11 +26,11 @@ const (
 	// upkeepEvery is how often the server checks whether the sessions that defer an update have
 	// ended.
 	upkeepEvery = 10 * time.Second
-	// upkeepsAtOnce limits the updates that run at the same time.
+	// upkeepsAtOnce limits the number of concurrent updates.
 	upkeepsAtOnce = 2
 )
 
-// upkeep makes the automatic updates of a server.
+// upkeep updates machines automatically on behalf of the shared server.
 type upkeep struct {
 	*env
 	slots chan struct{}

@@ -9,12 +9,12 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// batch lets the calls of a Find for all arguments of a command share one request to the plane and
-// one reading of the links. It travels in the context, because commands wrap the functions of this
-// package in their own Find. Only one goroutine uses a batch.
+// batch lets all machine lookups of one command share a single request to the plane and a single read of
+// the links file. It is stored in the context, because commands wrap this package's lookups in their own
+// Find functions. Only one goroutine uses a batch.
 //
-// A batch only saves time. If it has no machine for a word, AtPlane asks for this word alone, so all
-// errors come from there.
+// A batch is only an optimization and reports no errors. If a word is not in the batch, AtPlane looks it up
+// separately.
 type batch struct {
 	words []string
 	asked bool
@@ -28,8 +28,8 @@ func withBatch(ctx context.Context, words []string) context.Context {
 	return context.WithValue(ctx, batchKey{}, &batch{words: words})
 }
 
-// fromBatch returns the machine that a word names. The first call asks the plane for all words, so
-// a command whose machines all have links needs no plane.
+// fromBatch returns the machine that a word names. The first call looks up all words at once. The lookup is
+// lazy, so a command whose machines all have links never contacts the plane.
 func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
 	b, _ := ctx.Value(batchKey{}).(*batch)
 	if b == nil || len(b.words) < 2 {
@@ -55,7 +55,7 @@ func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err err
 	return b.links, err
 }
 
-// didYouMean returns a hint with the names that are similar to word, followed by the hint then.
+// didYouMean returns a hint that suggests names similar to "word". It appends the text in "then".
 func didYouMean(word string, names []string, then string) string {
 	exists := make(map[string]bool, len(names))
 	for _, name := range names {

@@ -39,14 +39,14 @@ const DefaultParallel = 16
 
 // Spec describes how a person selects machines for a command, and how the command runs on them.
 type Spec struct {
-	// Does is the verb for a dry run, such as "stop".
+	// Does is the verb that a dry run prints, such as "stop".
 	Does string
 	// Several allows more than one MACHINE argument.
 	Several bool
 	// Trailing means that the command accepts further arguments after MACHINE. If flags select the
-	// machines, there is no MACHINE argument, and all arguments are further arguments.
+	// machines, there is no MACHINE argument, and all arguments go to Selection.Rest.
 	Trailing bool
-	// Linked means that the command needs the link of the machine.
+	// Linked means that the command needs a link to the machine.
 	Linked bool
 	// Destructive means that the command cannot be undone. It needs --yes with a selector, and
 	// accepts no prefix of a name or ID.
@@ -56,7 +56,8 @@ type Spec struct {
 	Cheap bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
-	// Previews means that Over calls the work in a dry run too. The work must then change nothing.
+	// Previews means that Over calls the Do function even in a dry run. That function must then change
+	// nothing.
 	Previews bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
@@ -65,11 +66,11 @@ type Spec struct {
 // Machine is a machine that was selected or named.
 type Machine struct {
 	ID, Name string
-	// Link has the SSH destination. It is nil if there is no link on this computer.
+	// Link holds the SSH destination. It is nil if there is no link on this computer.
 	Link *operator.Link
 }
 
-// Label returns the name of the machine for people, or its ID.
+// Label returns the machine's printable name, or its ID if it has no name.
 func (m Machine) Label() string {
 	if m.Name == "" {
 		return printable.Line(m.ID)
@@ -77,8 +78,8 @@ func (m Machine) Label() string {
 	return printable.Line(m.Name)
 }
 
-// One is the part of a command for one machine. With several machines, the streams of its
-// Call put the machine's name before each line.
+// One holds a command's state for a single machine. With several machines, the streams of its Call put the
+// machine's name before each line.
 type One struct {
 	Machine
 	*command.Call
@@ -97,20 +98,20 @@ type Outcome struct {
 	Words    string // the result in words, such as "stopped"
 	// Exit is the exit code of a remote command. If it is not 0, the machine counts as failed.
 	Exit int
-	// Status is the field status of the JSON result. Only some commands set it.
+	// Status is the "status" field of the JSON result. Only some commands set it.
 	Status string
-	// Changes is the field changes of the JSON result.
+	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
 	// Machine is set if the machine was not known before the work, as in an install.
 	Machine *Machine
 	// Printed means that the work has already printed its result.
 	Printed bool
-	// Show prints the result of a single machine for people. If it is nil, fleet prints the
-	// name and Words on standard error.
+	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Words on
+	// standard error.
 	Show func(c *command.Call) error
 }
 
-// Do is the work on one machine.
+// Do performs the command on one machine.
 type Do func(ctx context.Context, o *One) (Outcome, error)
 
 // Selectors returns the flags that select machines instead of a MACHINE argument.
@@ -144,7 +145,7 @@ var withoutSSH = map[string]string{
 	"stop":      "run agentd stop on the machine",
 }
 
-// NoDestination returns the error of the command c for a machine without a link.
+// NoDestination returns the error that command c reports when a machine has no link.
 func NoDestination(c *command.Call, m Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"

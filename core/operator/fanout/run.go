@@ -70,7 +70,7 @@ type resultDoc struct {
 	wire.Result
 }
 
-// single calls do() for the only machine, which the argument names.
+// single calls do() when the command line names exactly one machine.
 func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do Do) error {
 	o := Alone(c, m)
 	flush := func() error { return nil }
@@ -130,7 +130,7 @@ type result struct {
 	m    Machine
 	what Outcome
 	res  wire.Result
-	is   bool // false: there is no result yet
+	is   bool // true once the result is set
 }
 
 // run is the state of a command on many machines.
@@ -146,9 +146,9 @@ type run struct {
 	results  []result
 	shown    int // number of results that were printed
 	sum      wire.Summary
-	broken   error // the error of a write to standard output
+	broken   error // set if a write to standard output failed
 	labels   map[string]int
-	width    int // of the column of names
+	width    int // width of the name column
 	progress bool
 }
 
@@ -337,11 +337,10 @@ func (r *run) finish(i int, m Machine, what Outcome, err error) {
 	}
 }
 
-// widest is the maximum length of a name in a line that also has an ID, in characters. Longer
-// names are shortened.
+// widest is the maximum width of the name column, in characters. Longer names are truncated.
 const widest = 24
 
-// show prints the result of a machine for people.
+// show prints the result of a machine as text.
 func (r *run) show(done result) {
 	label, err := r.label(done.m), done.res.Error
 	switch {

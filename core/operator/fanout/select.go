@@ -82,9 +82,9 @@ func CheckWord(word string) error {
 	return nil
 }
 
-// Selection has the machines that a call selects.
+// Selection describes which machines a call selects.
 type Selection struct {
-	// Rest has the arguments after MACHINE, if Spec.Trailing is set.
+	// Rest holds the arguments after MACHINE, if Spec.Trailing is set.
 	Rest []string
 
 	spec   Spec
@@ -203,9 +203,9 @@ func withLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	return out, nil
 }
 
-// Linked searches the links for a machine, and then asks the plane. An exact match, in the links or
-// at the plane, has priority over a prefix. If the plane does not answer, a prefix is refused,
-// because the plane possibly knows another machine with exactly that name.
+// Linked searches the links for a machine, and then asks the plane. An exact match, in the links or at the
+// plane, has priority over a prefix. If the plane does not answer, a prefix is refused, because the plane
+// may know another machine with exactly that name.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
 	links, err := known(ctx, c)
 	if err != nil {
@@ -303,7 +303,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	m, err := AtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
-		// The machine of the link was renamed, and another machine has its old name.
+		// The linked machine was renamed, and another machine has its old name.
 		return Machine{}, fault.New(fault.Usage, "ambiguous", "at the plane, %q is the machine %s, but the link with this name belongs to %s", word, m.ID, l.Machine).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
@@ -377,7 +377,7 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
 }
 
-// NoMachine returns the error for a word that matches no machine. similar are the plane's suggestions.
+// NoMachine returns the error for a word that matches no machine. "similar" holds the plane's suggestions.
 func NoMachine(word string, similar []string) *fault.Error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", didYouMean(word, similar, "fleet ls lists the machines"))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxLine is how many bytes of a line are kept until it ends. A longer line is written in
+	// maxLine is the maximum number of bytes buffered for an unfinished line. A longer line is written in
 	// parts.
 	maxLine = 64 << 10
 	// maxBatch is how many bytes of whole lines are collected before they are written.
@@ -78,7 +78,7 @@ func (l *lines) pass(b []byte) {
 	}
 }
 
-// flush writes a last line without a line break.
+// flush writes the unfinished last line, if there is one.
 func (l *lines) flush() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,7 +89,7 @@ func (l *lines) flush() error {
 	return l.err
 }
 
-// wholeRunes returns the length of b without an incomplete character at its end.
+// wholeRunes returns the length of b, excluding any incomplete UTF-8 sequence at the end.
 func wholeRunes(b []byte) int {
 	for i := 1; i < utf8.UTFMax && i < len(b); i++ {
 		if at := len(b) - i; utf8.RuneStart(b[at]) {
