@@ -98,7 +98,7 @@ type Agent struct {
 	started  time.Time
 	programs string // directory of agentd, agentd-shim and agentd-probes
 
-	lockFile, lockedDir *os.File // nil without a lock; see replaced
+	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.replaced
 
 	store       *credential.Store
 	certs       *certificate.Store
@@ -120,7 +120,7 @@ type Agent struct {
 	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
 	ordersErr   atomic.Pointer[string]   // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]   // address on which the loopback port is served
-	handingOver atomic.Bool              // the socket files must stay, because another agentd uses them next
+	handingOver atomic.Bool              // the socket files must stay, because the next agentd process will use them
 
 	logRequests, probeRequests *answerer
 
@@ -143,7 +143,7 @@ const (
 	actionStop    = "stop"
 	actionStart   = "start"
 	actionRestart = "restart"
-	actionLeave   = "leave" // see replaced
+	actionLeave   = "leave" // exit because the data directory was replaced
 )
 
 // ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that
@@ -220,7 +220,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				break
 			}
 			if a.unwritable.Load() != nil {
-				a.probes.Soon() // each run tries a write
+				a.probes.Soon() // each probe run tests whether the disk is writable again
 			}
 			a.capacity.Soon()
 			a.probes.Recheck()
@@ -244,7 +244,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		switch next.kind {
 		case actionLeave:
 			a.pauseOrders()
-			checks.end() // a last check could use the credential of the new installation
+			checks.end() // send no final check, because it could use the credential of the new installation
 			return errReplaced
 		case actionStart:
 			if a.latched.Swap(false) {
@@ -301,7 +301,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 			f.Truncate(0)
 			fmt.Fprintf(f, "%d\n", os.Getpid())
 			a.lockFile = f
-			a.lockedDir, _ = os.Open(a.Dirs.Data) // while it is open, no new directory gets its inode number
+			a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
 			return func() { f.Close(); a.lockedDir.Close() }, nil
 		case errors.Is(err, syscall.EINTR):
 			continue

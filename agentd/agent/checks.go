@@ -51,7 +51,7 @@ func (a *Agent) startChecks() *checks {
 	return c
 }
 
-// end ends the loop.
+// end stops the loop without sending a final check.
 func (c *checks) end() {
 	if c != nil {
 		c.cancel()

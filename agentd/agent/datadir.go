@@ -10,12 +10,12 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// errReplaced ends an agent whose data directory belongs to a new installation.
+// errReplaced is the error that Run returns if the data directory now belongs to a new installation.
 var errReplaced = errors.New("the data directory was deleted and installed again")
 
-// replaced reports whether the data directory was deleted, and a new installation has its path. This
-// process's lock then keeps no second agent out. An unmounted directory does not count, and neither
-// does a lock file that was deleted alone (R29).
+// replaced reports whether the data directory was deleted and then recreated by a new installation. If so,
+// this process's lock no longer keeps a second agent out. The result is false if the directory was merely
+// unmounted, or if only the lock file was deleted (R29).
 func (a *Agent) replaced() bool {
 	var lock syscall.Stat_t
 	if a.lockFile == nil || syscall.Fstat(int(a.lockFile.Fd()), &lock) != nil || lock.Nlink > 0 {
@@ -27,8 +27,9 @@ func (a *Agent) replaced() bool {
 	return errors.Join(wasErr, isErr, err) == nil && !os.SameFile(was, is)
 }
 
-// diskBlocker returns the blocker for the result of a write to the data directory, or nil. The probes
-// rely on statfs(2), which shows neither a quota nor that ext4 refuses writes after an error.
+// diskBlocker returns a blocker if err, from a write to the data directory, shows an exhausted quota or a
+// read-only disk. Otherwise it returns nil. The probes can miss both cases: statfs(2) shows neither quotas
+// nor an ext4 file system that has stopped accepting writes after an error.
 func diskBlocker(data string, err error) *wire.Blocker {
 	b := &wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock}
 	switch {

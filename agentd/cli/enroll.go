@@ -389,7 +389,7 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 }
 
 // fitRuntime moves the runtime directory of a new service out of /run/user, unless systemd will start the
-// agent. `checked` is the output of the check.
+// agent. `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
 	if err == nil || e.String("runtime") != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {

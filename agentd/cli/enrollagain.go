@@ -29,8 +29,9 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 }
 
 // goneFromPlane reports whether the plane at the stored URL no longer has the installed machine. Either the
-// plane has deleted the machine, or a new plane with other roots has the URL. Leaving the former plane needs
-// --replace. `roots` is the root that the plane has just presented, or planeclient.SystemRoots.
+// plane has deleted the machine, or a new plane with a different root certificate has taken over the URL. The
+// second case is an error without --replace. `roots` is the root certificate that the plane has just
+// presented, or planeclient.SystemRoots.
 //
 // The local state may not show a deletion yet: a running agent needs two checks to confirm it (R22), and a
 // stopped agent makes none. One answer is enough here, because the old credential is kept until a person
@@ -57,7 +58,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	case errors.As(err, &r) && r.Code == wire.CodeRevoked && r.Machine == cred.Machine:
 		e.Notef("the plane has deleted %s, so this machine needs a new approval", machine)
 		return true, nil
-	case err == nil || r != nil: // the stored roots have verified the plane
+	case err == nil || r != nil: // TLS succeeded with the stored roots, so this is the same plane
 		return false, nil
 	case roots == planeclient.SystemRoots || planeclient.HasRoot(p.RootsPEM, roots):
 		return false, nil

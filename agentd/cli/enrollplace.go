@@ -32,7 +32,8 @@ func (e *enrolling) locate() error {
 		if err := e.refuseSecond(f); err != nil {
 			return err
 		}
-		// All accounts share the parent directory in system scope. makeData reports a failure.
+		// All accounts share the parent directory in system scope. If it cannot be created, makeData returns
+		// the error below.
 		if parent := filepath.Dir(e.dirs.Data); e.scope == place.System && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}

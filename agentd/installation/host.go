@@ -36,7 +36,8 @@ func survey(data string) (place.Survey, error) {
 	return runSurvey(place.SurveyScript, computed)
 }
 
-// claimed reports whether `data` holds an installation, and no other host has run its agent last.
+// claimed reports whether `data` holds an installation that last ran on this host, or that has no recorded
+// host.
 func claimed(data string) bool {
 	last, err := os.ReadFile(filepath.Join(data, place.HostFile))
 	return (err != nil || bytes.Equal(last, thisHost().Line())) && exists(filepath.Join(data, place.InstallationFile))

@@ -1,11 +1,11 @@
-// Package reverse holds the listeners of reverse forwards: ports and sockets on the machine whose
-// connections a client takes.
+// Package reverse implements reverse forwarding: it listens on the machine's ports and sockets, and hands the
+// incoming connections to a client.
 //
 // It guarantees:
 //   - A listener is on a loopback address, or it is a UNIX socket that only the account and root can use.
 //   - A listener exists only while its client is connected and sends heartbeats. A client that connects
 //     again replaces its own listener, because the old connection can be lost without notice.
-//   - A new socket replaces only a socket on which nothing listens, such as that of a killed agentd.
+//   - An existing socket file is replaced only if nothing listens on it, for example after agentd was killed.
 //
 // The package does not know HTTP, or where the client passes the connections.
 package reverse
@@ -28,7 +28,7 @@ import (
 
 const (
 	maxListeners = 64
-	// maxWaiting is how many connections of one listener wait for the client. Further ones wait in the kernel.
+	// maxWaiting limits the connections that wait for the client, per listener. The kernel queues the rest.
 	maxWaiting = 64
 	// takeTimeout is how long a connection and the client wait for each other.
 	takeTimeout = 30 * time.Second
@@ -86,7 +86,7 @@ func listen(address string) (net.Listener, error) {
 	if len(address) > maxSocketPath {
 		return nil, syscall.ENAMETOOLONG
 	}
-	// Other accounts could replace the socket in such a directory.
+	// Other accounts could replace the socket in a world-writable directory that lacks the sticky bit.
 	if dir, err := os.Stat(filepath.Dir(address)); err == nil && dir.Mode()&0o002 != 0 && dir.Mode()&fs.ModeSticky == 0 {
 		return nil, errors.New("everybody can write to its directory, which lacks the sticky bit")
 	}
@@ -172,7 +172,7 @@ func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
 	return false
 }
 
-// Take returns a connection that waits at a listener. The caller must close it.
+// Take returns the next pending connection from the listener with this ID. The caller must close it.
 func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
 	s.mu.Lock()
 	l := s.byID[id]

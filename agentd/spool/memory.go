@@ -26,8 +26,8 @@ func (s *Spool) inMemory() []segment {
 	return s.segs[i:]
 }
 
-// keepInMemory appends a record to the segments in memory. They hold a little more than a client
-// receives between two acknowledgements. At this limit, keepInMemory deletes acknowledged output. It
+// keepInMemory appends a record to the segments in memory. Their total size is limited to slightly more than
+// a client receives between two acknowledgements. At this limit, keepInMemory deletes acknowledged output. It
 // returns false if that does not make room.
 func (s *Spool) keepInMemory(rec []byte) bool {
 	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckEvery()+4*memorySegment; m = s.inMemory() {
@@ -61,8 +61,8 @@ func (s *Spool) save() error {
 	return nil
 }
 
-// Save moves the output that is only in memory to the disk, where Open finds it. To make room, Save
-// deletes acknowledged output. After Drop, it deletes any output, and always succeeds.
+// Save moves the output that is only in memory to the disk, where Open finds it. To make room, Save deletes
+// acknowledged output. After Drop, it also deletes unacknowledged output if necessary, and always succeeds.
 func (s *Spool) Save() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -168,7 +168,8 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 	}
 }
 
-// rewind closes the open segment, and goes to the first record of the segment with the given start.
+// rewind closes the open segment, and goes to the first record of the segment that begins at the offset
+// `start`.
 func (c *Cursor) rewind(start int64) {
 	c.Close()
 	c.seg, c.pos, c.off, c.buf = start, 0, start, c.buf[:0]

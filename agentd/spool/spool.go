@@ -133,10 +133,10 @@ type Position struct {
 // with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow the
 // header. Record returns how many records it has stored, and the end of the last one.
 //
-// Record waits until there is room for the first record. There is no room while the limit for the disk or
-// for memory is reached and Record is not allowed to delete old output. Close ends the wait with ErrClosed.
-// Record does not wait for room for the other records. It returns instead, so that the caller can deliver
-// what is stored.
+// Record waits until there is room for the first record. There is no room if the spool has reached its disk
+// or memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. Record
+// does not wait for room for the other records. It returns instead, so that the caller can deliver what is
+// stored.
 func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,9 +174,9 @@ func (s *Spool) record(rec []byte) (Position, error) {
 			s.broken = time.Time{}
 			return s.position(), nil
 		}
-		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does
-		// not help, the new output is discarded. If s.drop is false, it stays in memory. If the
-		// session's directory was removed, its output is discarded.
+		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does not help,
+		// the new output is discarded. If s.drop is false, the new output is kept in memory. If the session's
+		// directory was removed, its output is discarded.
 		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 		removed := errors.Is(err, fs.ErrNotExist)
 		if s.broken.IsZero() {
@@ -388,8 +388,8 @@ func (s *Spool) Cursor(from int64) *Cursor {
 	}}
 }
 
-// segmentAt returns the segment that contains the byte at the given offset. Its start is -1 if
-// there is none. The segments must not change during the call.
+// segmentAt returns the segment that contains the byte at the given offset. If there is no such segment, the
+// result has start == -1. The segments must not change during the call.
 func segmentAt(segs []segment, at int64) segment {
 	i := sort.Search(len(segs), func(i int) bool { return segs[i].end > at })
 	if i == len(segs) {

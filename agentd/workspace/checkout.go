@@ -185,7 +185,7 @@ func clonePrefix(name string) string { return "." + name + ".clone-" }
 // abandonedAfter is the age at which a temporary clone cannot be in use any more.
 const abandonedAfter = checkoutTimeout + time.Hour
 
-// sweep removes temporary clones that a crash has left.
+// sweep removes temporary clones left behind by a crash.
 func sweep(dir, name string) {
 	left, err := filepath.Glob(filepath.Join(dir, clonePrefix(name)+"*"))
 	if err != nil {
@@ -202,9 +202,8 @@ func sweep(dir, name string) {
 // larger file.
 const maxExclude = 1 << 20
 
-// hide adds the directory of an additional checkout to the file .git/info/exclude of the first
-// checkout, so that git status does not show it as untracked. It ignores errors, because the entry
-// is only for convenience.
+// hide adds dir, an additional checkout, to the first checkout's .git/info/exclude, so that git status does
+// not show dir as untracked. It ignores errors, because the entry is only for convenience.
 func hide(root, dir string) {
 	path := filepath.Join(root, ".git", "info", "exclude")
 	line := "/" + dir + "/"

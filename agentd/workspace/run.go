@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// maxTail is how many bytes of the end of a program's output are kept.
+	// maxTail is how many trailing bytes of a program's output are kept.
 	maxTail = 4 << 10
 	// maxOut is how many bytes of git's standard output are kept.
 	maxOut = 64 << 10
-	// lastWords is how long output is still read after the program has ended. Without a limit, a
-	// background process that keeps the output open would block run.
+	// lastWords is how long output is still read after the program has ended. Without a limit, a background
+	// process that keeps the output open would block run() forever.
 	lastWords = 2 * time.Second
 )
 
@@ -123,8 +123,8 @@ func (b both) Write(p []byte) (int, error) {
 
 type outputKey struct{}
 
-// WithOutput returns a context in which scripts also write their output to w. No write happens after the
-// call that gets the context has returned.
+// WithOutput returns a context in which scripts also write their output to w. A method that is called with
+// this context stops writing to w before it returns.
 func WithOutput(ctx context.Context, w io.Writer) context.Context {
 	return context.WithValue(ctx, outputKey{}, w)
 }
@@ -176,8 +176,8 @@ func (m *Manager) environ(ctx context.Context, r *record, env map[string]string)
 	return append(out, "FLEET_WORKSPACE="+r.Name, "FLEET_WORKSPACE_PATH="+r.Path, "FLEET_REPO="+repo, "FLEET_BRANCH="+branch)
 }
 
-// variable returns the value of an environment variable. If env contains the variable several
-// times, the last value counts.
+// variable returns the value of an environment variable. If env contains the variable several times, the last
+// value wins.
 func variable(env []string, name string) string {
 	for _, kv := range slices.Backward(env) {
 		if k, v, ok := strings.Cut(kv, "="); ok && k == name {
@@ -212,8 +212,8 @@ func executable(path string) error {
 	return nil
 }
 
-// Inside returns the directory in which a session of the workspace starts. A relative dir
-// starts at the workspace.
+// Inside returns the directory in which a session of the workspace starts. A relative dir is resolved against
+// the workspace's directory.
 func Inside(w *wire.Workspace, dir string) string {
 	if filepath.IsAbs(dir) {
 		return dir
@@ -221,7 +221,7 @@ func Inside(w *wire.Workspace, dir string) string {
 	return filepath.Join(w.Path, dir)
 }
 
-// Variables returns env with the variables that describe the workspace.
+// Variables returns a copy of env, plus the variables that describe the workspace.
 func Variables(w *wire.Workspace, env map[string]string) map[string]string {
 	out := maps.Clone(env)
 	if out == nil {

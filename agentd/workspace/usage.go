@@ -15,7 +15,8 @@ import (
 const (
 	// measureTimeout limits the time for measuring all workspaces.
 	measureTimeout = 10 * time.Second
-	// maxHardLinks is how many files with several names are remembered. Further ones count once for each name.
+	// maxHardLinks limits how many hard-linked files are tracked. Beyond the limit, a file's size is added
+	// once per link.
 	maxHardLinks = 200_000
 )
 
@@ -38,8 +39,8 @@ func (m *Manager) Measure(ctx context.Context, list []wire.Workspace) {
 	}
 }
 
-// measure counts as `du -x` does: it follows no symbolic link inside the workspace and stays on one file
-// system.
+// measure computes the disk usage as `du -x` does: it follows no symbolic link inside the workspace and stays
+// on one file system.
 func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.WorkspaceUsage {
 	var u wire.WorkspaceUsage
 	used := w.CreatedAt.Time

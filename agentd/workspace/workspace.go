@@ -1,5 +1,5 @@
-// Package workspace manages named directories with checkouts, scripts and bound directories, in
-// which sessions run.
+// Package workspace manages workspaces: named directories in which sessions run. A workspace can have
+// checkouts, scripts and bound directories.
 //
 // It guarantees:
 //   - A session starts in a workspace only if every checkout exists and has the right origin, and
@@ -8,9 +8,9 @@
 //     another branch or replaced. A clone is made in a temporary directory and renamed when it is
 //     complete, so a crash never leaves half a checkout.
 //   - No workspace is inside another one.
-//   - Only Remove deletes a workspace, and never while a session runs or starts in it. If a removal
-//     is interrupted, the next one continues it: the record is deleted last, and says whether the
-//     cleanup script has already run. On a full disk, the record cannot say so.
+//   - Only Remove deletes a workspace, and never while a session runs or starts in it. If a removal is
+//     interrupted, the next one continues it: the record is deleted last, and says whether the cleanup script
+//     has already run. If the disk is too full to update the record, the script may run again.
 //   - The environment that a caller passes is used only while scripts and git run. It is never
 //     written to a file or passed as an argument.
 //
@@ -57,7 +57,7 @@ const (
 // Manager manages the workspaces of one account. It is safe for concurrent use.
 type Manager struct {
 	Dir     string // DATA/workspaces
-	Run     string // the runtime directory, which holds running scripts if Dir cannot be written
+	Run     string // the runtime directory, used for temporary script files if Dir is not writable
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int // umask of the account, which can differ from agentd's own
@@ -144,7 +144,8 @@ func (m *Manager) load(name string) (*record, error) {
 	if err := json.Unmarshal(b, &r); err != nil || r.Name != name || !filepath.IsAbs(r.Path) {
 		return nil, errors.New("cannot read the workspace record: it is damaged")
 	}
-	// The default directory moves with the data directory, for example to a new home.
+	// If the data directory has moved, for example to a new home, a workspace in the default location has
+	// moved with it.
 	usual := filepath.Join(m.Dir, name)
 	if strings.HasSuffix(r.Path, filepath.Join("/", filepath.Base(filepath.Dir(m.Dir)), filepath.Base(m.Dir), name)) {
 		if _, err := os.Lstat(usual); err == nil {
@@ -301,9 +302,9 @@ func (m *Manager) createFiles(r *record) error {
 	return nil
 }
 
-// checkFits returns an error if there are too many workspaces, or if the new one would be inside
-// another workspace or contain one. Removing a workspace deletes everything in it, and its
-// token gives access to everything in it.
+// checkFits returns an error if there are too many workspaces, or if the new one would be inside another
+// workspace or contain one. Nesting is unsafe, because removing the outer workspace would delete the inner
+// one, and a token for the outer one would give access to both.
 func (m *Manager) checkFits(r *record) error {
 	names, err := m.names()
 	if err != nil {
@@ -403,10 +404,10 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	return r, nil
 }
 
-// Enter prepares the workspace for one session: it ensures the checkouts and runs the prepare
-// script. Until the caller calls leave(), no other session can start in the workspace, and the
-// workspace cannot be removed. The caller must call leave() as soon as the session exists. From
-// then on, Remove refuses because a session is running.
+// Enter prepares the workspace for one session: it creates missing checkouts and runs the prepare script.
+// Until the caller calls leave(), no other session can start in the workspace, and the workspace cannot be
+// removed. The caller must call leave() as soon as the session exists. From then on, Remove refuses because a
+// session is running.
 //
 // If several requests arrive for one workspace, they wait for each other. After this wait, Enter
 // calls started(), which reports whether another request has already started the same session. In
@@ -478,7 +479,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 		return nil, err
 	}
 	if n > 0 {
-		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions that run or still send output: %d)", name, n).WithHint("to list these sessions, run fleet sessions --json")
+		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).WithHint("to list these sessions, run fleet sessions --json")
 	}
 	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
 	if !r.Cleaned {
@@ -493,11 +494,11 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 			}
 			if err != nil {
 				done.Cleanup, done.Tail = err.Error(), tail
-				m.Log.Warn("cleanup failed", "workspace", name) // the error can name the shell or the directory (R39)
+				m.Log.Warn("cleanup failed", "workspace", name) // the error is not logged, because it can name the shell or the directory (R39)
 			}
 		}
 		r.Cleaned = true
-		if err := m.save(r); err != nil && !wire.DiskFull(err) { // the removal makes room
+		if err := m.save(r); err != nil && !wire.DiskFull(err) { // continue on a full disk, because the removal frees space
 			return nil, err
 		}
 	}
@@ -514,8 +515,8 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 	return done, nil
 }
 
-// exitDelay is how long Remove waits for the session hosts of sessions that have just ended. A
-// session host exits shortly after its client has received the end of the session.
+// exitDelay is how long Remove waits for session hosts that are about to exit. A session host exits shortly
+// after its client has received the end of the session.
 const exitDelay = 2 * time.Second
 
 // remaining returns the number of sessions that still use a workspace. It first waits for sessions

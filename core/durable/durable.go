@@ -203,7 +203,7 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 }
 
 // ReadSecret is like ReadPrivate, for a file that a person has named. It also accepts a secret that is
-// mounted into a container: the path can be a symbolic link, and the group can read a file of root.
+// mounted into a container: the path can be a symbolic link, and a root-owned file can be group-readable.
 func ReadSecret(path string, max int64) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -213,7 +213,7 @@ func ReadSecret(path string, max int64) ([]byte, error) {
 	return readPrivate(f, max, 0o040)
 }
 
-// readPrivate checks and reads an open file. A file of root can have the mode bits in rootMayGrant.
+// readPrivate checks and reads an open file. A root-owned file may also have the mode bits in rootMayGrant.
 func readPrivate(f *os.File, max int64, rootMayGrant fs.FileMode) ([]byte, error) {
 	st, err := f.Stat()
 	if err != nil {

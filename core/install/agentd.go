@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Agentd runs a command of agentd on a linked machine over SSH, and returns its output. in is the
-// standard input, and can be secret. The caller must check the arguments first, because Agentd reports
-// every usage error of agentd as an agentd that is too old for the command.
+// Agentd runs an agentd command on a linked machine over SSH, and returns its output. `in` is the standard
+// input, and may contain secrets. The caller must validate the arguments first, because any usage error is
+// taken to mean that agentd is too old for the command.
 func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...string) ([]byte, error) {
 	_, flags, err := newDoc(l)
 	if err != nil {
 		return nil, err
 	}
-	// The subcommands ls and show only read, so they work on a disk that has no room for the lock.
+	// The subcommands ls and show only read, so they skip the lock and work even on a full disk.
 	reads := len(args) > 1 && (args[1] == "ls" || args[1] == "show")
 	r := &run{Env: e, o: Options{Host: l.Host, SSH: flags, Manager: "auto"}, doc: &wire.Install{}, link: l, reads: reads}
 	if err := r.existing(ctx); err != nil {

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Agent has the calls to agentd that an install needs.
+// Agent is the part of agentd's API that an install needs.
 type Agent interface {
 	Identity(ctx context.Context) (wire.Identity, error)
 	Status(ctx context.Context) (wire.AgentStatus, error)
@@ -63,8 +63,9 @@ func (r *run) firstCheck(ctx context.Context) (bool, string, error) {
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// blockersBeforeLogout returns a note with the blockers of an agent that runs in the background of the
-// installer's login. The logout can kill such an agent before it has told the plane why.
+// blockersBeforeLogout returns a note that lists the agent's blockers, if the agent is a background process
+// of the installer's SSH login. Logging out may kill such an agent before it reports its blockers to the
+// plane.
 func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	if r.record == nil || !slices.Contains(r.record.Needs, sdk.NeedBackground) {
 		return ""
@@ -88,8 +89,8 @@ func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	return note
 }
 
-// missesCredential reports whether agentd runs without the credential that is on its disk. A person
-// can have repaired the file since agentd read it.
+// missesCredential reports whether agentd lacks a working credential although a credential file exists. A
+// person may have repaired the file after agentd read it.
 func (r *run) missesCredential(ctx context.Context) bool {
 	if !r.found.credential || !r.secret.Empty() {
 		return false
@@ -210,9 +211,8 @@ func (r *run) learnAddress(id wire.Identity) error {
 	return err
 }
 
-// notApplied returns a note if the machine record has another name or other labels than
-// requested. An install sets the name and the labels only when it admits the machine. After
-// that, only people change them.
+// notApplied returns a note if the machine record does not have the requested name and labels. An install
+// sets the name and the labels only when it admits the machine. After that, only people change them.
 func (o Options) notApplied(row wire.Machine) string {
 	var notes, labels []string
 	if o.Name != "" && o.Name != row.Name {
@@ -252,8 +252,8 @@ func sessionsRun(n int) string {
 	return fmt.Sprintf("%d sessions run on the machine", n)
 }
 
-// runsVersion reports whether agentd runs a version. It returns true if agentd does not
-// answer or does not report its version.
+// runsVersion reports whether agentd is running the given version. It returns true if agentd does not answer
+// or does not report its version.
 func (r *run) runsVersion(ctx context.Context, id string) bool {
 	st, err := r.status(ctx, nil)
 	return err != nil || st.Artifact == "" || st.Artifact == id

@@ -10,11 +10,11 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// A copied disk has the identity of its original. An install on the copy must not turn the link of
-// the original to the copy, because every later command would then reach the wrong host (R28).
+// A copied disk has the identity of its original. An install on the copy must not repoint the original's link
+// at the copy, because every later command would then reach the wrong host (R28).
 
-// formerLink returns the stored link of the admitted machine, or an empty link. same reports whether
-// the link has the destination of this install.
+// formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
+// link and this install use the same SSH destination.
 func (r *run) formerLink() (l operator.Link, same bool, err error) {
 	links, err := r.Links.Links()
 	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == r.admitted.Machine }); i >= 0 {
@@ -24,8 +24,8 @@ func (r *run) formerLink() (l operator.Link, same bool, err error) {
 }
 
 // refuseClone returns an error if the host seems to be a copy of the admitted machine. The plane needs
-// several checks to notice a copy. Until then, the evidence is that a running machine appears with a
-// new destination, a new machine ID and a new name.
+// several checks to notice a copy. Until then, refuseClone suspects a copy if a machine that is already
+// running shows up with a new SSH destination, a new OS machine ID and a new name.
 func (r *run) refuseClone(ctx context.Context) error {
 	l, same, err := r.formerLink()
 	if same || err != nil {

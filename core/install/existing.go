@@ -114,7 +114,7 @@ func (r *run) uninstallCommand(scope string) string {
 	return r.hostCommand("uninstall", "--scope", scope)
 }
 
-// hostCommand returns a command of fleet that ends with the SSH destination.
+// hostCommand returns a fleet command line that ends with the SSH destination.
 func (r *run) hostCommand(words ...string) string {
 	return ssh.CommandLine(slices.Concat([]string{"fleet"}, words, []string{r.o.Host}, r.o.SSH.Args()))
 }
@@ -150,8 +150,8 @@ func refused(err error) bool {
 	return false
 }
 
-// requireMatchOnDisk replaces requireMatch if agentd does not answer. It checks that
-// the credential file belongs to the account and to the machine.
+// requireMatchOnDisk is the fallback for requireMatch when agentd does not answer. It checks that the
+// credential file belongs to the account and to the machine.
 func (r *run) requireMatchOnDisk(ctx context.Context, machine string) error {
 	return r.step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
 		b, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: `
@@ -199,7 +199,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	return l, e.Links.SaveLink(ctx, l)
 }
 
-// newLink returns the link to this installation, whose current version is given.
+// newLink returns the link to this installation. `version` is its current version.
 func (r *run) newLink(row wire.Machine, version string) operator.Link {
 	return operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(), Account: r.facts.User,
 		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(), Artifact: version,
@@ -207,7 +207,7 @@ func (r *run) newLink(row wire.Machine, version string) operator.Link {
 }
 
 // linkStopped links a stopped machine that has no link, because `fleet start` needs one. The plane has
-// named the machine for the installation ID on this host.
+// already identified the machine by this host's installation ID.
 func (r *run) linkStopped(ctx context.Context) error {
 	if l, _, err := r.formerLink(); l.Host != "" || err != nil {
 		return err

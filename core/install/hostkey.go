@@ -43,7 +43,7 @@ func (r *run) hostKey(ctx context.Context) (bool, string, error) {
 	return false, "confirmed by " + by, nil
 }
 
-// keyDoc returns the document of a host key and the evidence for it, as --json prints it.
+// keyDoc describes a host key and the evidence for it, for --json output.
 func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.Plain(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}
@@ -53,8 +53,7 @@ func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 	return d
 }
 
-// jumpDoc returns the document of a jump host with its key and what confirmed the key, as
-// --json prints it.
+// jumpDoc describes a jump host, its key and how the key was confirmed, for --json output.
 func jumpDoc(m hostkey.SeenKey, by string, err error) wire.JumpHost {
 	d := wire.JumpHost{Host: m.Host, HostKey: keyDoc(m), Confirmed: by}
 	switch {

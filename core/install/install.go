@@ -9,9 +9,9 @@
 //     not store its progress. It skips a finished step because the result of the step exists.
 //   - The installation ID, the version directory, the credential and the service files are
 //     complete before a rename or a link gives them their final names.
-//   - The installation ID is created once, with a link that cannot replace an existing
-//     file, so two installers use the same ID. The plane has at most one machine record
-//     per installation ID, so they also get the same machine.
+//   - The installation ID is created once, with a hard link, which cannot replace an existing file, so two
+//     installers use the same ID. The plane has at most one machine record per installation ID, so they also
+//     get the same machine.
 //   - The installer creates the secret and sends its digest to the plane first. If the secret
 //     is then lost before it reaches the machine, the credential has never worked, and the next
 //     install replaces it. If the secret arrived and worked, the plane answers `living`, and
@@ -51,7 +51,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Plane has the calls to the control plane that an install needs.
+// Plane is the part of the plane's API that an install needs.
 type Plane interface {
 	Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error)
 	Machine(ctx context.Context, id string) (wire.Machine, error)
@@ -96,8 +96,8 @@ type Env struct {
 	// sessions.
 	AcceptLostWork bool
 
-	// Agree shows lines to the person, and asks the last one as a question. If Agree is nil,
-	// Options.Replace is the answer.
+	// Agree shows lines to the person, and asks the last one as a question. If Agree is nil, Options.Replace
+	// takes effect without confirmation.
 	Agree func(ctx context.Context, lines ...string) (bool, error)
 
 	// Report is called after every step. Notice is called with a message when the install
@@ -128,7 +128,7 @@ type Options struct {
 	Listen string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
-	// Replace moves a machine that is admitted at another plane.
+	// Replace moves the machine to this plane if it belongs to another one.
 	Replace bool
 }
 
@@ -144,7 +144,7 @@ type run struct {
 	conn     *ssh.Conn     // nil for Local
 	link     operator.Link // the linked machine; empty in an install
 	borrowed bool          // the caller owns conn and closes it
-	unlock   func()        // releases the lock of lockInOwnShell
+	unlock   func()        // releases the lock that lockInOwnShell took
 	facts    *ssh.Facts
 	remote   *ssh.Remote
 
@@ -275,7 +275,8 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 		Name: r.o.Name, Labels: r.o.Labels, Scope: r.scope, ServiceManager: r.managerName(),
 	}
 	a, err := r.Plane.Admit(ctx, request)
-	// A machine that returns from another plane has given up the credential of its record here.
+	// A machine that moves back from another plane may still have a record here, but no longer has the
+	// matching credential. Replace that record.
 	if err == nil && r.o.Replace && a.Status == wire.AdmitLiving && was.machine != "" && was.machine != a.Machine && was.plane != r.PlaneURL {
 		if _, err = r.Plane.Delete(ctx, a.Machine); err == nil {
 			a, err = r.Plane.Admit(ctx, request)

@@ -19,8 +19,8 @@ import (
 // same steps, scripts and lock as an installer that connects over SSH. There are two differences:
 //
 //   - No person is logged in to the plane, so an uninstall cannot delete the machine record.
-//   - The program can itself run in a session, for example as an order. This one session does not
-//     count as work: it neither defers an update nor prevents an uninstall.
+//   - The program can itself run in a session, for example as an order. That session neither defers an update
+//     nor prevents an uninstall.
 type Local struct {
 	Dirs    place.Dirs
 	Session string // the ID of the session in which this program runs, or ""
@@ -32,7 +32,7 @@ type Local struct {
 	removes bool // see run.removes
 }
 
-// with locks and reads the installation, and then calls do().
+// with() locks and reads the installation, and then calls do().
 func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, error) {
 	e := &Env{Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}, Open: l.openAgent}
 	e.Notef = l.Notef
@@ -59,7 +59,7 @@ var localHints = map[string]string{
 	"work_left":       "--accept-lost-work uninstalls anyway",
 }
 
-// existingHere is like existing, for the installation in r.dirs on this machine.
+// existingHere is like run.existing, but for the installation in r.dirs on this machine.
 func (r *run) existingHere(ctx context.Context) (err error) {
 	var here ssh.Local
 	if r.facts, err = here.Facts(ctx); err != nil {
@@ -115,7 +115,7 @@ func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install,
 	})
 }
 
-// agentdCommand returns the command line for a command of the installed agentd.
+// agentdCommand returns the command line that runs the installed agentd with the given subcommand.
 func (r *run) agentdCommand(name string) string {
 	return ssh.CommandLine([]string{path.Join(r.dirs.Data, place.CurrentLink, artifact.Agent), name})
 }
@@ -134,7 +134,7 @@ func (r *run) copyArchive(ctx context.Context) error {
 	return nil
 }
 
-// CheckUninstall returns the error with which Uninstall would refuse. It removes nothing.
+// CheckUninstall returns an error if Uninstall would refuse to run. It removes nothing.
 func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
 	l.removes = true
 	return l.with(ctx, func(r *run) error { return r.mayUninstall(ctx, acceptLostWork) })

@@ -44,8 +44,8 @@ func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return st, err
 }
 
-// Update looks for other work itself, because agentd would count this program's session. A session
-// that starts after the call of Status survives the update (R34).
+// Update checks for other work itself, because agentd would defer the update for this program's own session.
+// A session that starts after the call of Status survives the update (R34).
 func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {

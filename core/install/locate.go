@@ -21,8 +21,8 @@ type installed struct {
 	machine string // the machine that the credential belongs to, or "" if there is no credential
 }
 
-// machineIn is a shell command without its file names. It prints the machine that a credential file
-// belongs to.
+// machineIn is a shell command that prints the machine ID from credential files. The caller appends the file
+// names.
 const machineIn = `sed -n 's/.*"machine": *"\([A-Za-z0-9_]*\)".*/\1/p'`
 
 // locateScript prints SCOPE:MACHINE for each installation. Its arguments are the data directories
@@ -37,9 +37,9 @@ for scope in system user; do
 done
 true`
 
-// locate returns the scope of the installation that belongs to the linked machine, or "" if the
-// account has no installation. If l.Machine is "", locate returns the scope of the account's only
-// installation. If scope is set, only an installation in that scope counts.
+// locate returns the scope of the installation that belongs to the linked machine, or "" if the account has
+// no installation. If l.Machine is "", locate returns the scope of the account's only installation. If scope
+// is set, locate ignores the other scope.
 func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
 	all, err := listInstalled(ctx, c, places)
 	if err != nil {
@@ -71,8 +71,8 @@ func parseInstalled(out string) []installed {
 	return all
 }
 
-// choose returns the scope that locate returns. An installation without a credential belongs to the
-// machine only if it has the scope of the link.
+// choose picks one of the installations and returns its scope, as described for locate. An installation
+// without a credential belongs to the machine only if it has the scope of the link.
 func choose(all []installed, l operator.Link) (string, error) {
 	switch {
 	case len(all) == 0:

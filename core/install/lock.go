@@ -19,19 +19,18 @@ import (
 // too, because in many containers process 1 does not reap dead processes. If $2 is set, the lock
 // belongs to the process with this ID instead of the shell.
 //
-// A shell never simply removes the lock of a dead shell, because a third shell has possibly
-// replaced that lock in the meantime. Instead, every shell that finds the lock of a dead shell
-// tries to create a link that is named after the dead shell. Only one of them succeeds, and
-// replaces the lock with its own. It then removes the link. A slow shell that read the old lock can
-// now create the link again. It therefore reads the lock once more, sees that the lock has changed,
-// and starts again.
+// A shell never simply removes the lock of a dead shell, because a third shell may have replaced that lock in
+// the meantime. Instead, every shell that finds the lock of a dead shell tries to create a link that is named
+// after the dead shell. Only one of them succeeds, and replaces the lock with its own. It then removes the
+// link. A slow shell that read the old lock can now create the link again. It therefore reads the lock once
+// more, sees that the lock has changed, and starts again.
 //
 // If the holder's connection was cut, its sshd notices this only when it sends something. A shell that
 // finds the lock taken therefore writes an empty line to the holder's standard error. The other end of
 // a dead connection answers with a reset, and the holder ends. This needs Linux.
 //
-// The exit status is 90 if a living process has the lock, and 92 if the lock is free but the disk has
-// no room for it.
+// The exit status is 90 if a live process holds the lock, and 92 if the lock is free but the disk has no room
+// for it.
 const lockScript = `
 umask 077
 started() {
@@ -85,8 +84,8 @@ for try in 1 2 3 4 5 6 7 8 9; do
 done
 exit 91`
 
-// lock prevents two installs at the same time. The lock belongs to the idle shell of
-// this connection and ends with the connection. The lock of Local ends with this process.
+// lock prevents two installs at the same time. The lock belongs to the idle shell of this connection and ends
+// with the connection. For Local, the lock ends with this process.
 func (r *run) lock(ctx context.Context) error {
 	args := []string{r.dirs.Data}
 	if r.lockOwner != 0 {
@@ -105,8 +104,8 @@ func (r *run) lock(ctx context.Context) error {
 	return nil
 }
 
-// lockInOwnShell is like lock, but takes the lock with a separate shell. The lock must end with
-// this operation, but the connection stays open. release() ends the shell, and with it the lock.
+// lockInOwnShell is like lock, but takes the lock with a separate shell. Use it when the connection will
+// outlive the operation that needs the lock. release() ends the shell, and with it the lock.
 func (r *run) lockInOwnShell(ctx context.Context) (release func(), err error) {
 	s, err := r.conn.Stream(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: "(" + lockScript + `
 )
@@ -132,8 +131,8 @@ rm -f "$1/install.lock"`})
 	return func() {
 		if h, ok := s.(interface{ CloseWrite() error }); ok {
 			h.CloseWrite()
-			// The shell now removes the lock and ends. If it hangs, Close ends it, and the next
-			// install takes over the lock of the ended shell.
+			// The shell now removes the lock and ends. If it hangs, Close ends it, and the next install takes
+			// over the stale lock.
 			time.AfterFunc(releaseIn, func() { s.Close() })
 			return
 		}

@@ -16,7 +16,7 @@ import (
 type admission struct {
 	machine string // "" if there is no credential
 	plane   string // the plane's URL
-	proven  bool   // the credential has worked, and agentd has not heard of a deletion
+	proven  bool   // the credential has worked, and the plane has not told agentd that the machine is deleted
 }
 
 // admissionScript prints the three fields of an admission, one on each line.
@@ -97,7 +97,8 @@ func (r *run) withdraw(ctx context.Context, cause error) error {
 	return addHint(cause, "the plane keeps the machine for the next install; to give up, run: fleet delete "+id)
 }
 
-// withWayBack explains how to undo a move that failed after the machine gave up its old credential.
+// withWayBack adds a hint on returning to the old plane, if a move failed after the machine's credential was
+// replaced.
 func (r *run) withWayBack(cause error) error {
 	if r.leaves == "" || !r.delivered {
 		return cause

@@ -16,14 +16,14 @@ func hostOf(f *ssh.Facts) place.Host {
 	return place.Host{Digest: place.MachineDigest(f.MachineID), Name: f.HostName}
 }
 
-// sites describes where the account has or would get its installations on a host.
+// sites describes where the account's installations are on a host, or where they would be created.
 type sites struct {
 	dirs   map[string]place.Dirs // by scope
-	others place.Survey          // the installations of other hosts, if this host has none in user scope
+	others place.Survey          // other hosts' installations; set only if this host has no user-scope installation
 	rival  string                // see place.Survey.Rival
 }
 
-// in returns the directories of a scope. It refuses directories that another host is using.
+// in() returns the directories of a scope. It refuses directories that another host is using.
 func (s sites) in(scope string) (place.Dirs, error) {
 	if scope == place.User && s.rival != "" {
 		return s.dirs[scope], errRival(s.rival, s.dirs[scope].Data)
@@ -47,9 +47,10 @@ func survey(ctx context.Context, host ssh.Runner, home string, dirs ...string) (
 	return place.ParseSurvey(string(res.Stdout)), nil
 }
 
-// placesOf returns the sites of the account. It also finds an installation from before the host's
-// machine ID or XDG_DATA_HOME changed (see place.Survey.Own). If the host has several installations in
-// user scope, placesOf prefers the directory wanted, which is "" or one of linked. placesOf only reads.
+// placesOf returns the sites of the account. It also finds an installation created before the OS machine ID
+// or XDG_DATA_HOME changed (see place.Survey.Own). If the host has several installations in user scope,
+// placesOf prefers the one in `wanted`. That directory must be "" or an element of `linked`. placesOf changes
+// nothing on the host.
 func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, linked ...string) (sites, error) {
 	s, host := sites{dirs: map[string]place.Dirs{}}, hostOf(f)
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
@@ -79,7 +80,7 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, lin
 	return s, nil
 }
 
-// places calls placesOf with the data directories from the links to this SSH destination.
+// places calls placesOf with the data directories that the stored links record for this SSH destination.
 func (r *run) places(ctx context.Context) (sites, error) {
 	if r.link.DataDir != "" || r.Links == nil {
 		return placesOf(ctx, r.conn, r.facts, r.link.DataDir, r.link.DataDir)
@@ -97,8 +98,8 @@ func (r *run) places(ctx context.Context) (sites, error) {
 	return placesOf(ctx, r.conn, r.facts, "", linked...)
 }
 
-// claim records that an installation made under an earlier machine ID belongs to this host, so that
-// agentd agrees to run here.
+// claim records that an installation made under an earlier OS machine ID belongs to this host, so that agentd
+// agrees to run here.
 func (r *run) claim(ctx context.Context) error {
 	h := hostOf(r.facts)
 	if !place.PerHost(r.dirs.Data) || path.Base(r.dirs.Data) == h.Digest {
@@ -108,8 +109,8 @@ func (r *run) claim(ctx context.Context) error {
 	return err
 }
 
-// joinHome records that this host shares the home with the other installations. It returns a note to
-// append to the detail of the step.
+// joinHome records that this host shares its home directory with other hosts. It returns a note to append to
+// the detail of the step.
 func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
 	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
 		return "; the host has a new machine ID, and keeps the installation in " + r.dirs.Data, nil

@@ -23,12 +23,12 @@ type found struct {
 	exposed    bool // the mode of the credential file gives other accounts access, so agentd refuses the file
 	latched    bool
 	current    string // content hash of the current version, or ""
-	previous   string // content hash of the version that was current before the current one, or ""
+	previous   string // content hash of the previous version, or ""
 	held       string // version that must not be installed automatically: its content hash, "" for none, or the constant unreadable
 }
 
-// unreadable is the value of found.held if the machine has the file place.HeldFile, but the file
-// names no version. It could be any version.
+// unreadable is the value of found.held if the machine has the file place.HeldFile, but the file names no
+// version. Automatic updates then treat every version as held.
 const unreadable = "unreadable"
 
 // These are the space and the inodes that an install needs: for the archive, for two copies of
@@ -179,9 +179,8 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	return false, fmt.Sprintf("%s, %s scope, %s%s", r.facts, r.scope, r.manager.Description().Name, note), err
 }
 
-// sameRecord reads the service record again, because another install has possibly changed it before
-// this install got the lock. If the record has changed, sameRecord chooses the service manager
-// again.
+// sameRecord reads the service record again, because another install may have changed it before this install
+// got the lock. If the record has changed, sameRecord chooses the service manager again.
 func (r *run) sameRecord(ctx context.Context) error {
 	now, err := r.readRecord(ctx)
 	if err != nil || reflect.DeepEqual(now, r.record) {
@@ -221,9 +220,9 @@ chmod go+x "$p"
 	return nil
 }
 
-// installationScript prints the installation ID and the state of the installation. If there is no
-// ID, it creates one: it writes and syncs a temporary file with mode 0600, and links it to its name,
-// which cannot replace an existing ID.
+// installationScript prints the installation ID and the state of the installation. If there is no ID, it
+// creates one: it writes and syncs a temporary file with mode 0600, and hard-links the file to its final
+// name. Unlike a rename, this cannot replace an existing ID.
 const installationScript = `
 umask 077
 f=$1/installation

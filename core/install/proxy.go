@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// credentialAndProxy is the step "credential". The proxy comes second, because agentd tests the proxy
-// with the plane's URL and roots, which arrive with the credential.
+// credentialAndProxy runs the "credential" step. It sets the proxy after the credential, because agentd tests
+// the proxy with the plane's URL and roots, which arrive with the credential.
 func (r *run) credentialAndProxy(ctx context.Context) (bool, string, error) {
 	skipped, note, err := r.credential(ctx)
 	if err != nil {

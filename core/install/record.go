@@ -14,8 +14,9 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// The service record says how the agent was registered. The service can outlive the record, and even
-// the data directory. The installer then recognizes the services of systemd and plain by their files.
+// The service record says how the agent was registered. The service can outlive the record, and even the data
+// directory. The installer then recognizes a service by its files, if the "systemd" or "plain" plugin created
+// it.
 
 // readRecord reads the service record. It returns nil if no service is registered.
 func (r *run) readRecord(ctx context.Context) (*wire.ServiceRecord, error) {
@@ -26,7 +27,7 @@ func (r *run) readRecord(ctx context.Context) (*wire.ServiceRecord, error) {
 	return rec, err
 }
 
-// serviceScript prints the service manager and the service file of the data directory $1. $2 is the
+// serviceScript prints the service manager and the service file for the installation in $1. $2 is the
 // directory of systemd's units.
 const serviceScript = place.UnitData + `
 for f in "$2"/fleet-agent*.service; do
@@ -36,7 +37,8 @@ for f in "$1"/service/fleet-agent*.sh; do
   [ ! -e "$f" ] || { printf 'plain %s' "${f##*/}"; exit; }
 done`
 
-// recoverRecord returns the parts of the record that the service files show, or nil without such files.
+// recoverRecord reconstructs a partial record from the service files. It returns nil if there are no such
+// files.
 func (r *run) recoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
 	units := path.Join(r.facts.Home, ".config/systemd/user")
 	if r.scope == place.System {
@@ -81,8 +83,8 @@ func (r *run) settleRuntime() {
 	}
 }
 
-// usableRuntime reports whether the account can still use a recorded runtime directory. The account
-// can have a new user ID.
+// usableRuntime reports whether the account can still use a recorded runtime directory. The account's user ID
+// may have changed since the install.
 func usableRuntime(dir string, f *ssh.Facts) bool {
 	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
 		return f.RunUser && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))

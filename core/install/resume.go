@@ -19,9 +19,10 @@ import (
 //
 //   - The lock ends with the connection. The upload continues only if the lock file is unchanged,
 //     because then no other installer has changed the installation.
-//   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps the first
-//     blocks that have the right hashes. The "verify" step checks the result as always (R3).
-//   - The server can still hold the old connection. Its late writes go to a file that has been replaced.
+//   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps all blocks before
+//     the first one with a wrong hash. The "verify" step checks the result as always (R3).
+//   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
+//     a file that has been replaced.
 const (
 	resumeBlock = 256 << 10
 	maxStalls   = 3                // limit on consecutive connections that upload no new block
@@ -81,8 +82,8 @@ set -- "$1"
 ) || exit
 cat "$1/install.lock"`
 
-// reconnect replaces r.conn, and takes over the lock of the old connection. It takes and returns the
-// content of the lock file.
+// reconnect replaces r.conn, and takes over the lock of the old connection. `lock` is the expected content of
+// the lock file, and the result is the new content.
 func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
 	r.conn.Close()
 	for end := time.Now().Add(redialFor); ; {

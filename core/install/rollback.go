@@ -31,7 +31,8 @@ func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, err
 		}
 		r.agentDown = true
 	}
-	// If agentd still tries the version of an interrupted update, return to the current version.
+	// If agentd is still trying out the new version from an interrupted update, return to the current
+	// version.
 	if st, err := r.status(ctx, nil); err == nil && st.Artifact != "" && st.Artifact != r.found.current && st.Artifact != r.found.previous {
 		doc.Artifact = &wire.InstallArtifact{SHA256: r.found.current}
 		if err := r.switchVersion(ctx, r.restartService); err != nil {
@@ -90,7 +91,7 @@ check_sums < .sums.$$; r=$?; rm -f .sums.$$
 	return doc, e.Links.UpdateLink(ctx, l.Machine, func(l *operator.Link) { l.Artifact = id })
 }
 
-// rollBack returns to the former version after the new one got no answered check.
+// rollBack returns to the former version after the new one has failed to complete a check.
 func (r *run) rollBack(ctx context.Context, why error) error {
 	if r.former == "" || ctx.Err() != nil {
 		return why
@@ -114,8 +115,8 @@ func (r *run) rollBack(ctx context.Context, why error) error {
 			}
 		}
 		if _, err := r.awaitCheck(ctx, begin); fault.Of(err) != nil && fault.Of(err).Code == "no_check" {
-			// The plane does not answer the checks of the former version either, so the new version
-			// is possibly not the cause. Automatic updates can therefore install it again.
+			// The plane does not answer the checks of the former version either, so the new version may not
+			// be the cause. Automatic updates can therefore install it again.
 			r.setHeld(ctx, r.found.held)
 		}
 		return false, r.former, nil

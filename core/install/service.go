@@ -107,7 +107,7 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 				return false, "", err
 			}
 		}
-		// As in an update, record the version as failed until it gets an answered check.
+		// As in an update, record the version as failed until it completes a check.
 		r.setHeld(ctx, r.version)
 		err := r.try(ctx, r.version, false)
 		if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred { // a session or other work has just started

@@ -32,8 +32,8 @@ for d; do
   done
 done`
 
-// checkServiceFiles returns an error if the account cannot write the files of the service in user
-// scope. It changes nothing, so it can run before the host key is confirmed (R2).
+// checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
+// nothing, so it can run before the host key is confirmed (R2).
 func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
@@ -72,8 +72,8 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 	return nil
 }
 
-// selinuxScript only reads. If SELinux enforces its policy, the script prints the context of the
-// login and that of the program through which systemd starts the agent.
+// selinuxScript only reads. If SELinux enforces its policy, the script prints the security contexts of the
+// login shell and of /usr/bin/env, through which systemd starts the agent.
 const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
 
 // selinux adds a step if SELinux enforces its policy.
@@ -88,8 +88,8 @@ func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	}
 }
 
-// judgeSELinux compares the contexts with the needs of the targeted policy. It only warns, because a
-// local policy can allow more.
+// judgeSELinux checks the security contexts against what SELinux's "targeted" policy requires. It only warns,
+// because a local policy can allow more.
 func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	switch {
 	case !strings.Contains(login, ":unconfined_t"):
@@ -98,5 +98,5 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	case scope == place.System && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the type bin_t but has " + env, "sudo restorecon /usr/bin/env"
 	}
-	return wire.StepOK, "enforcing, and the account is unconfined; fleet is untried with SELinux", ""
+	return wire.StepOK, "enforcing, and the account is unconfined; fleet has not been tested with SELinux", ""
 }

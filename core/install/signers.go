@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// signers writes the public keys whose signed statements the machine accepts. They are sent over
-// SSH, because the plane must have no influence on them (R37). If the machine had the keys of
-// somebody else, the note tells the person what happens to them.
+// signers writes the public keys whose signed statements the machine accepts. They are sent over SSH, because
+// the plane must have no influence on them (R37). If the machine lists only other people's keys, the note
+// says whether those keys were kept or replaced.
 func (r *run) signers(ctx context.Context) (note string, err error) {
 	file, keys := path.Join(r.dirs.Data, place.SignersFile), r.o.StatementSigners
 	if len(keys) == 0 {
@@ -33,9 +33,8 @@ func (r *run) signers(ctx context.Context) (note string, err error) {
 			return note, nil
 		}
 	}
-	// Also remove the keys that are allowed to sign only orders, because the people whose list is
-	// replaced here have added them. If the machine was admitted before and has no signers, no list is
-	// replaced.
+	// When the signers are replaced, also remove the order-only keys, because the old signers added those
+	// keys. Keep them if an already admitted machine is just getting its first signer.
 	if len(r.o.StatementSigners) > 0 || !r.secret.Empty() {
 		if _, err := r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.OrderSignersFile), []byte("\n"), 0o600, false); err != nil {
 			return "", fmt.Errorf("cannot write the signers: %w", err)
@@ -47,12 +46,12 @@ func (r *run) signers(ctx context.Context) (note string, err error) {
 	return note, nil
 }
 
-// newSigners returns the signers for a machine that has the list `have`, or nil to keep that list.
-// The parameter own is the key of the person who installs the machine.
+// newSigners returns the signers for a machine that has the list `have`, or nil to keep that list. `own` is
+// the key of the person who installs the machine.
 //
-// If the person admits the machine, it belongs to them from now on. A list without their key is
-// then the list of a former owner, who must not keep any rights. If the machine is already admitted,
-// the list stays, because the person possibly repairs the machine of somebody else.
+// If the person admits the machine, it belongs to them from now on. A list without their key is then the list
+// of a former owner, who must not keep any rights. If the machine is already admitted, the list stays,
+// because the person may be repairing somebody else's machine.
 func newSigners(have []byte, own string, admits bool) (keys []byte, note string) {
 	keys = []byte(own + "\n")
 	list, err := artifact.ParseSigners(have)

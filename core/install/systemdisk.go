@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// measureSystemDisk makes f describe the disk of the system scope instead of the disk of the home.
+// measureSystemDisk updates f to describe the disk that a system-scope install uses, instead of the home
+// directory's disk.
 func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error {
 	dirs, err := place.Resolve(place.Facts{Scope: place.System, Account: f.User})
 	if err != nil {
@@ -25,7 +26,7 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error 
 	return err
 }
 
-// checkSystemDisk judges the result of measureSystemDisk.
+// checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
 func checkSystemDisk(f *ssh.Facts) error {
 	const hint = "use --scope user, or mount a file system with the options rw and exec at /var/lib/fleet-agent"
 	switch {
@@ -37,8 +38,7 @@ func checkSystemDisk(f *ssh.Facts) error {
 	return nil
 }
 
-// checkSystemFiles returns an error if root cannot write the files of the service in system scope. It
-// only reads (R2).
+// checkSystemFiles returns an error if root cannot write the system-scope service files. It only reads (R2).
 func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {

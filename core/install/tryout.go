@@ -33,8 +33,8 @@ type Tryout struct {
 	dirs    []string // directories that Write had to create, deepest first
 }
 
-// Tryout connects to a machine. As in an install, a person must confirm a new host key. Tryout
-// creates nothing on the machine. Prepare does that.
+// Tryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
+// the machine until Prepare is called.
 func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 	var nonce [4]byte
 	rand.Read(nonce[:])
@@ -179,9 +179,8 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	return err
 }
 
-// Clean removes everything of the tryout. It kills processes that still run from its
-// directories, and returns an error if there were any, because the plugin should have
-// stopped them.
+// Clean removes everything that the tryout created. It kills processes that still run from its directories,
+// and returns an error if there were any, because the plugin should have stopped them.
 func (t *Tryout) Clean(ctx context.Context) error {
 	// The limit includes the time that a stopped service takes to end.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
@@ -212,7 +211,7 @@ true`})
 	case err != nil:
 		return fmt.Errorf("cannot remove %s on the machine: %w", t.r.dirs.Data, err)
 	case len(out) > 0:
-		return fmt.Errorf("these processes still ran and had to be killed: %s", strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
+		return fmt.Errorf("these processes were still running and had to be killed: %s", strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err := r.mayDelete(ctx, missing); err != nil {
 		return doc, err
 	}
-	if missing == nil { // the installation of another machine must stay
+	if missing == nil { // otherwise the host has no installation, or one that belongs to another machine
 		if !e.AcceptLostWork {
 			if err := r.step(ctx, "work", func(ctx context.Context) (bool, string, error) { return false, "", r.requireNoWork(ctx, l.Machine) }); err != nil {
 				return doc, err
@@ -66,8 +66,9 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	return doc, err
 }
 
-// mayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs
-// before anything is removed. missing is nil, or says why the link leads to no installation.
+// mayDelete returns an error if the uninstall cannot or should not delete the machine record. It runs before
+// anything is removed. `missing` says why the machine's installation was not found, and is nil if it was
+// found.
 func (r *run) mayDelete(ctx context.Context, missing error) error {
 	row, err := r.Plane.Machine(ctx, r.link.Machine)
 	switch {
@@ -90,13 +91,12 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 	return err
 }
 
-// workScript prints the number of workspaces and of running sessions of the installation in $1. It
-// reads them from the disk, because agentd is possibly down. A session runs if it has no exit
-// record and its session host is alive. A PID can be reused, so the script also checks the
-// program's name. A client learns about the end of a session shortly before the exit record is
-// written, so the script waits up to five seconds for the exit record. If the script cannot read a
-// directory, it fails. If it cannot read the lock of a session, the session counts as running. The
-// session with the ID $2 does not count.
+// workScript prints the number of workspaces and of running sessions of the installation in $1. It reads them
+// from the disk, because agentd may be down. A session runs if it has no exit record and its session host is
+// alive. A PID can be reused, so the script also checks the program's name. A client learns about the end of
+// a session shortly before the exit record is written, so the script waits up to five seconds for the exit
+// record. If the script cannot read a directory, it fails. If it cannot read the lock of a session, it
+// assumes that the session is running. It ignores the session with the ID $2.
 const workScript = `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim

@@ -7,8 +7,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// UninstallHost is like Uninstall for the installation at an SSH destination. It needs neither a link
-// nor a machine record, and Env.Plane and Env.Links can be nil. It uses Host, SSH, Confirm and Scope of o.
+// UninstallHost is like Uninstall for the installation at an SSH destination. It needs neither a link nor a
+// machine record, and Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and
+// Scope.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
 	r := &run{Env: e, removes: true, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
 	defer r.close()
@@ -89,7 +90,8 @@ func (r *run) whyRecordStays(ctx context.Context, was admission) string {
 	return ""
 }
 
-// Running reports whether the plane hears from a running agent of the machine.
+// Running reports whether the plane has heard from the machine recently, and the agent said that it was
+// running.
 func Running(m wire.Machine) bool {
 	return m.Presence == wire.Present && m.Lifecycle.Said != nil && *m.Lifecycle.Said == wire.SaidRunning
 }

@@ -16,9 +16,8 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// Update updates a machine to the person's artifact. The former version stays on the machine
-// for Rollback. If the new version gets no answered check, the machine returns to the former
-// version.
+// Update updates a machine to the person's artifact. The former version stays on the machine for Rollback. If
+// the new version fails to complete a check, the machine returns to the former version.
 func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error) {
 	doc, flags, err := newDoc(l)
 	if err != nil {
@@ -102,7 +101,7 @@ func (r *run) update(ctx context.Context) error {
 	return r.Links.UpdateLink(ctx, r.link.Machine, func(l *operator.Link) { l.Artifact = r.art.ID })
 }
 
-// ErrNothing is the error if there is no newer version for the machine.
+// ErrNothing means that there is no newer version for the machine.
 var ErrNothing = errors.New("there is no newer version for the machine")
 
 // UpdateOver updates a machine over a connection that a person has just opened (R4). The
@@ -144,7 +143,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
 	case r.found.held == unreadable:
-		return doc, fault.New(fault.Refused, "held", "the machine has a version that must not be installed automatically, but the file %s does not name it",
+		return doc, fault.New(fault.Refused, "held", "a version is excluded from automatic updates, but %s does not say which one",
 			path.Join(r.dirs.Data, place.HeldFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
 	case r.found.held == art.ID:
 		return doc, fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", art.Manifest.Version).
@@ -164,7 +163,7 @@ func (r *run) setHeld(ctx context.Context, id string) error {
 		_, err = r.remote.WriteFile(ctx, file, []byte(id+"\n"), 0o600, false)
 	}
 	if err != nil {
-		r.Notef("cannot record the version that must not be installed automatically: %v", err)
+		r.Notef("cannot record which version automatic updates must skip: %v", err)
 	}
 	return err
 }
@@ -187,20 +186,20 @@ func (r *run) requireIdle(ctx context.Context) error {
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", sessionsRun(st.Sessions)).
 			WithHint("to update when the sessions have ended, run: fleet update %[1]s --wait (fleet sessions %[1]s lists them)", r.admitted.Machine)
 	case st.Workspaces > 0:
-		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is created, prepared or removed").
+		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
 			WithHint("to update after that, run: fleet update %s --wait", r.admitted.Machine)
 	case r.automatic && st.Forwards > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while connections are forwarded through the machine")
 	case r.automatic && st.Copies > 0:
-		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while files are copied, read or written")
+		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while files are being copied, read or written")
 	}
 	return nil
 }
 
-// try makes agentd restart as another version. It fails while sessions run, unless
-// besideSessions is set. The link `current` leads to the former version until the new one gets
-// an answered check. agentd ensures this itself, so after a crash, a power failure or a lost
-// connection, the machine runs the version that is known to work.
+// try makes agentd restart as another version. It fails while sessions run, unless besideSessions is set. The
+// link `current` points to the former version until the new one completes a check. agentd ensures this
+// itself, so after a crash, a power failure or a lost connection, the machine runs the version that is known
+// to work.
 func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	err := r.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, besideSessions) })
 	f := fault.Of(err)
@@ -220,9 +219,9 @@ func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	return r.restartInto(ctx, restart)
 }
 
-// makeCurrent makes the new version current after the plane has answered a check. It first verifies
-// that the new version still runs. If the new version has ended, agentd runs the former version
-// again, and the answered check was possibly a check of the former version.
+// makeCurrent makes the new version current after the plane has answered a check. It first verifies that the
+// new version still runs. If the new version has ended, agentd runs the former version again, and the
+// answered check may have come from that version.
 func (r *run) makeCurrent(ctx context.Context, id string) error {
 	if !r.runsVersion(ctx, id) {
 		return fault.New(fault.Failure, "version_ended", "version %.12s started but did not keep running", id)
@@ -275,7 +274,7 @@ func (r *run) restartAgent(ctx context.Context, s *register.Service) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	r.Notef("the agent cannot restart itself (%v), using the service manager", err)
+	r.Notef("the agent cannot restart itself (%v), so the service manager will restart it", err)
 	return s.Restart(ctx)
 }
 

@@ -139,11 +139,12 @@ func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route
 		WithHint("use --no-mux to run the command without shared connections")
 }
 
-// frozenAfter is how long a request waits before the client tests fleet-host. It also limits this test.
+// frozenAfter is how long a request waits before the client checks whether fleet-host is frozen. It is also
+// the timeout for that check.
 const frozenAfter = 5 * time.Second
 
-// frozen reports whether fleet-host leaves a request for its status unanswered. Other requests can
-// take minutes, but this one waits for no machine.
+// frozen reports whether fleet-host fails to answer a status request in time. Other requests can take
+// minutes, but a status request never waits for a machine.
 func (s *Server) frozen(ctx context.Context) bool {
 	conn, err := connect(ctx, s.where())
 	if err != nil {

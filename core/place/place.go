@@ -6,10 +6,10 @@
 //   - Account, UID, Home: the account that SSH authenticated.
 //   - DataHome: XDG_DATA_HOME in a login shell of that account, or empty.
 //   - OS: linux or darwin.
-//   - MachineID: the ID of the operating system. On linux it is the content of /etc/machine-id or
-//     /var/lib/dbus/machine-id, or empty if neither exists. On darwin it is the IOPlatformUUID that
-//     `ioreg -rd1 -c IOPlatformExpertDevice` prints. Every Mac has one, so an empty ID means that
-//     ioreg failed, and Resolve returns an error.
+//   - MachineID: the ID that the operating system gives the host. On linux it is the content of
+//     /etc/machine-id or /var/lib/dbus/machine-id, or empty if neither exists. On darwin it is the
+//     IOPlatformUUID that `ioreg -rd1 -c IOPlatformExpertDevice` prints. Every Mac has one, so an empty ID
+//     means that ioreg failed, and Resolve returns an error.
 //   - RunUser: whether /run/user/UID is a directory that the account owns.
 //
 // In user scope, the data directory's name is a digest of the MachineID, so that two hosts that share a

@@ -9,9 +9,8 @@ import (
 // A home directory can contain a data directory whose name does not match the host's machine ID. Either
 // the host has a new ID, or the directory belongs to another host that shares the home.
 //
-// The invariant: a host uses at most one data directory in a home, and never takes over one whose agent
-// runs on another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey
-// judges it.
+// The invariant: a host uses at most one data directory in a home, and never takes over one whose agent runs
+// on another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey evaluates it.
 //
 // One case cannot be decided. If the only installation in a home is idle and on a local disk, a second
 // host with this disk looks like the first host with a new ID and a new name. The service starts the
@@ -39,11 +38,11 @@ func PerHost(data string) bool {
 		(id == "local" || len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "")
 }
 
-// SurveyScript lists installations without changing anything. $1 is the data directory that Resolve
-// computes. The script lists the installations in its arguments and, unless $1 holds one, those in
-// the siblings of $1. It prints four fields for each, and ends every
-// field with a zero byte: the directory, the two words of HostFile, and the observations. /proc/locks
-// lists only the processes of this host.
+// SurveyScript lists installations without changing anything. $1 is the data directory that Resolve computes.
+// The script examines every directory in its arguments. If $1 holds no installation, it also examines the
+// siblings of $1. For each installation, it prints four NUL-terminated fields: the directory, the digest and
+// the name from HostFile, and a list of flags such as "locked". The flag "here" relies on /proc/locks, which
+// lists only this host's processes.
 const SurveyScript = `
 if [ -e "$1/installation" ]; then found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
 for d; do
@@ -64,14 +63,15 @@ for d; do
   printf '%s\000' "$d" "$id" "$name" "$seen"
 done`
 
-// UnitData defines the shell function unit_data, which prints the data directory that the systemd unit
-// in the file $1 names.
+// UnitData defines the shell function unit_data, which reads the systemd unit file $1 and prints the agent's
+// data directory.
 const UnitData = `
 unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + LatchFile + `$|\1|p' "$1"; }
 `
 
 // HomeSurveyScript is SurveyScript with the home as an additional first argument. It also finds an
-// installation that was made with another XDG_DATA_HOME, in the default place or through its unit.
+// installation that was made with a different XDG_DATA_HOME, by checking the default location and the
+// account's systemd units.
 const HomeSurveyScript = UnitData + `
 home=$1
 shift
@@ -121,8 +121,8 @@ func (s Survey) Own(h Host, linked ...string) string {
 		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
 		func(c Candidate) bool { return c.Last.Digest == h.Digest },
 		func(c Candidate) bool { return named && c.Last.Name == h.Name && !c.Elsewhere },
-		// An old agent starts on every host that shares the home, and one SSH destination can lead to several
-		// such hosts.
+		// The last two rules apply only to an unshared home. In a shared home, an old agentd version starts
+		// on every host, and one SSH destination can lead to several of the hosts.
 		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
 		func(c Candidate) bool {
 			return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared && !c.Elsewhere
@@ -143,9 +143,9 @@ func (s Survey) Runs(h Host) string {
 	return s.Own(h)
 }
 
-// Rival returns the name of another host whose agent runs in the directory data, or "". Own alone
-// cannot tell two hosts with the same machine ID apart. A lock under the name of h is no evidence,
-// because a file server can keep a lock after a crash of h.
+// Rival returns the name of another host that is running the agent from `data`, or "". It is needed because
+// Own cannot distinguish hosts with the same OS machine ID. Rival ignores a lock if h itself ran the agent
+// last, because a file server can keep the lock after h has crashed.
 func (s Survey) Rival(h Host, data string) string {
 	for _, c := range s {
 		if c.Data == data && c.Elsewhere && c.Last.Name != h.Name {
@@ -155,7 +155,7 @@ func (s Survey) Rival(h Host, data string) string {
 	return ""
 }
 
-// Has reports whether the directory data holds an installation.
+// Has reports whether the given directory holds an installation.
 func (s Survey) Has(data string) bool {
 	return slices.ContainsFunc(s, func(c Candidate) bool { return c.Data == data })
 }

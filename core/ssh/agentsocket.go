@@ -255,7 +255,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			err = ctx.Err()
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
-			WithHint("SSH works, but the agent does not answer; fleet restart starts it again")
+			WithHint("SSH works, but the agent does not answer; to restart the agent, run fleet restart")
 	}
 	if _, err := conn.Write(text.Bytes()); err != nil {
 		return lost(err)

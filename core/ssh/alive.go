@@ -14,7 +14,7 @@ type arrivals struct {
 	bulk time.Time     // the time of the last write of at least bulkWrite bytes
 }
 
-// bulkWrite is the size in bytes from which a write counts as part of an upload.
+// bulkWrite is the smallest write, in bytes, that is treated as part of an upload.
 const bulkWrite = 8 << 10
 
 func (a *arrivals) Write(b []byte) (int, error) {

@@ -161,14 +161,14 @@ func (a *auth) agentConn() (_ net.Conn, err error) {
 	return a.conn, err
 }
 
-// AgentKeys lists the keys of the ssh-agent that client reaches over conn. The keys can then sign for
-// the duration signFor.
+// AgentKeys lists the keys of the ssh-agent that client reaches over conn. It then extends the connection's
+// deadline by signFor, to leave time for signing.
 func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
 	deadline := time.Now().Add(AgentTimeout)
 	conn.SetDeadline(deadline)
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
-		conn.Close() // a late answer must not count for the next request
+		conn.Close() // a late answer must not be mistaken for the answer to the next request
 		return nil, fmt.Errorf("no answer in %v", AgentTimeout)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
@@ -191,10 +191,10 @@ func (a *auth) read(path string) ([]byte, error) {
 	return f.text, f.err
 }
 
-// ParsePrivateKey is like ssh.ParsePrivateKey, but its error tells how to convert a key of PuTTY.
+// ParsePrivateKey is like ssh.ParsePrivateKey, but its error explains how to convert a PuTTY key.
 func ParsePrivateKey(text []byte) (ssh.Signer, error) {
 	if bytes.HasPrefix(text, []byte("PuTTY-User-Key-File")) {
-		return nil, errors.New("the key has PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
+		return nil, errors.New("the key is in PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
 	}
 	return ssh.ParsePrivateKey(text)
 }

@@ -126,8 +126,8 @@ const (
 	AskGit  Ask = "git"  // asks for the version of git
 )
 
-// AskRootDir makes Facts.Base describe an absolute directory in which root will write. ReadOnly then
-// means that the file system is mounted read-only.
+// AskRootDir makes Facts.Base refer to dir, an absolute path to which root will write. ReadOnly then means
+// that the file system is mounted read-only.
 func AskRootDir(dir string) Ask { return Ask(dir) }
 
 // Facts collects the facts about the host. It only reads, so it can be called before the host key

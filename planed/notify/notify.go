@@ -136,7 +136,8 @@ func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *sched
 	return false
 }
 
-// Failure returns the error of the last attempt, or "" if it succeeded. Any goroutine may call it.
+// Failure returns the error from the last attempt to send a notification, or "" if that attempt succeeded. It
+// is safe for concurrent use.
 func (n *Notifier) Failure() string {
 	if f := n.failure.Load(); f != nil {
 		return *f

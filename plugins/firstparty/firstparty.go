@@ -3,8 +3,8 @@
 // because all plugins need the gRPC code. Like a vendor's plugin, each plugin uses only the
 // SDK. The exception is proxyjump, which uses core/ssh/sshlogin to log in.
 //
-// The build runs the program as fleet-plugins to list the plugins, create the links and write
-// the lock. agentd runs it to register, update and uninstall the agent.
+// The build runs the program as fleet-plugins to list the plugins, create the links and write plugins.lock.
+// agentd runs it to register, update and uninstall the agent.
 package firstparty
 
 import (
@@ -94,10 +94,9 @@ func list(w io.Writer, plugins []sdk.Plugin) error {
 	return nil
 }
 
-// Lock creates a link to dir/fleet-plugins for each plugin, and writes dir/plugins.lock. If want
-// is not nil, Lock includes only the plugins that want() accepts. Lock does not run
-// dir/fleet-plugins, which is possibly built for another system. It uses the descriptions in the
-// running program instead.
+// Lock creates a link to dir/fleet-plugins for each plugin, and writes dir/plugins.lock. If want is not nil,
+// Lock includes only the plugins that want() accepts. Lock does not run dir/fleet-plugins, which may have
+// been built for another system. It uses the descriptions in the running program instead.
 func Lock(dir, version string, want func(sdk.Description) bool) error {
 	sum, err := hashFile(filepath.Join(dir, BinaryName))
 	if err != nil {

@@ -1,7 +1,7 @@
-// Package logind knows how systemd-logind names accounts, and the commands that change its settings
-// for one account. Each command works when it is pasted into a shell, also for DOMAIN\name.
+// Package logind knows how systemd-logind names accounts, and the commands that change its settings for one
+// account. The commands can be pasted into a shell, even for an account name like DOMAIN\name.
 //
-// The package must not know which plugin asks.
+// The package must not know which plugin uses it.
 package logind
 
 import (

@@ -14,19 +14,18 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Hosts that share a home also share the directories of the service files. An installation must never
-// write or remove the service files of another one. The service of the first installation in a home
-// is named serviceName. Each later installation appends the name of its data directory. An install
-// creates its installation ID before it looks for others, so at most one of two concurrent installs
-// is the first.
+// Hosts that share a home also share the directories that hold service files. An installation must never
+// write or remove another installation's service files. The first installation in a home calls its service
+// serviceName. Each later one appends the name of its data directory. An install creates its installation ID
+// before it looks for other installations, so two concurrent installs cannot both conclude that they came
+// first.
 
 // Systemd is the name of the plugin for systemd.
 const Systemd = "systemd"
 
 func hostServiceName(data string) string { return serviceName + "-" + path.Base(data) }
 
-// RecordedName returns the name under which the service of the installation in data is registered.
-// rec can be nil.
+// RecordedName returns the registered service name for the installation in `data`. rec can be nil.
 func RecordedName(data string, rec *wire.ServiceRecord) string {
 	if rec != nil && place.PerHost(data) && strings.Contains(rec.Unit, hostServiceName(data)) {
 		return hostServiceName(data)
@@ -34,8 +33,8 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 	return serviceName
 }
 
-// othersScript prints the names of the installations beside the one in $1. It exits with unitTaken if
-// the first unit in the home $2 belongs to an installation below another XDG_DATA_HOME.
+// othersScript prints the names of the installations beside the one in $1. It exits with unitTaken if an
+// installation under a different XDG_DATA_HOME already uses the default unit name. $2 is the home directory.
 const othersScript = place.UnitData + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
@@ -68,8 +67,8 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if own, err := s.ownsFiles(ctx, h); own || err != nil {
 		return err
 	}
-	// An older fleet gave every installation the same name, so the agent can still run under it. The
-	// stop affects only this host.
+	// Older versions of fleet gave every service the same name, so the agent may still be running under that
+	// name. The stop affects only this host.
 	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
 		return err
 	}
@@ -77,7 +76,7 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	return nil
 }
 
-// ownsFiles reports whether a service file of Spec.Name exists and names this installation.
+// ownsFiles reports whether a service file exists for Spec.Name and refers to this installation.
 func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
 	facts, err := s.Host.Facts(ctx)
 	if err != nil {
@@ -92,7 +91,7 @@ func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
-		// No service file needs to escape this part of the path.
+		// Search only for this part of the path, because it never needs escaping.
 		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
 			return true, nil
 		}

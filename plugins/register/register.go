@@ -142,8 +142,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	return register(ctx, s)
 }
 
-// OwnPlugins returns the plugins beside this program, for the installation in the directory data.
-// Call done() after the plugins have ended.
+// OwnPlugins returns the plugins beside this program, for the installation in `data`. Call done() after the
+// plugins have ended.
 func OwnPlugins(data, version string, stderr io.Writer) (_ *catalog.Catalog, done func(), _ error) {
 	exe, err := os.Executable()
 	if err != nil {

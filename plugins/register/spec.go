@@ -43,7 +43,7 @@ func record(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.Rend
 		StayWhenStopped: !found.LatchAware, Needs: needs}
 }
 
-// ErrDamagedRecord is the error of ReadRecord for a file that it cannot parse.
+// ErrDamagedRecord means that ReadRecord cannot parse the file.
 var ErrDamagedRecord = errors.New("the service record is damaged")
 
 // ReadRecord reads the service record in a data directory. It returns nil if there is

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// maxQuoted limits the output of a service manager and the log in an error, in bytes.
+	// maxQuoted is how many bytes of a command's output or a log are quoted in an error.
 	maxQuoted = 2 << 10
 	// logLines is how many lines of the service's log an error shows.
 	logLines = 5
@@ -35,17 +35,18 @@ func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return nil
 }
 
-// Start starts the service. Only AwaitRunning can tell whether that has worked, so Start keeps its error
-// and the output of the service manager for Failure.
+// Start starts the service. Only AwaitRunning can tell whether that has worked, so Start saves any error and
+// the service manager's output for Failure to report.
 func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
 
-// Restart restarts the service. Unlike Start, it returns its error, because the old process can still run.
+// Restart restarts the service. Unlike Start, it returns its error, because the old process may still be
+// running.
 func (s *Service) Restart(ctx context.Context) error {
 	return s.explain(ctx, "cannot restart the agent", s.attempt(ctx, s.Manager.Restart))
 }
 
-// explain turns an error of the service manager into a Failure. It keeps errors that have another cause,
-// such as a lost connection or a crashed plugin.
+// explain turns an error of the service manager into a Failure. Other errors, such as a lost connection or a
+// crashed plugin, are returned unchanged.
 func (s *Service) explain(ctx context.Context, problem string, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
 		return err
@@ -72,7 +73,8 @@ func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host
 	return err
 }
 
-// overheard is a Host that keeps the last output of a command, because a plugin can drop it.
+// overheard is a Host that records the most recent command output, because a plugin may leave that output out
+// of its error.
 type overheard struct {
 	sdk.Host
 	mu      sync.Mutex
@@ -89,8 +91,8 @@ func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) 
 	return r, err
 }
 
-// Failure returns the error for a service that does not work. It adds the output of the last start, and
-// the place and the end of the service's log. The context can have ended.
+// Failure returns the error for a service that does not work. The error includes the output from the last
+// start attempt, the log's location and the last log lines. Failure works even if ctx is already canceled.
 func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
 	defer cancel()

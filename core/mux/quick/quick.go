@@ -288,7 +288,7 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 		}
 		at = time.Now()
 		if a.caught.Swap(int32(n)) == 0 {
-			go func() { // this goroutine ends with relay, or ends the process
+			go func() { // runs until relay returns or the process exits
 				if interrupt.AwaitStall(done, a.stdout, a.stderr) {
 					interrupt.StopScript(n)
 					os.Exit(interrupted)

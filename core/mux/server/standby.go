@@ -77,15 +77,15 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 	}
 }
 
-// watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a
-// write. A write starts no goroutine, because that would delay the echo of a key.
+// watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a write.
+// A write starts no goroutine, because that would delay the echo of a keystroke.
 type watchedStream struct {
 	net.Conn
 	agent  *agent
 	client *requester
 
 	mu      sync.Mutex
-	used    bool            // the first write has happened; Server.up watches that one
+	used    bool            // true after the first write, which Server.up already monitors
 	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 

@@ -28,9 +28,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Host implements sdk.Host for this machine. F is the result of Facts. Root and Path are for
-// tests that simulate a small machine in a directory: Root is prepended to every path, and Path
-// replaces PATH.
+// Host implements sdk.Host for this machine. The Facts method returns F. Root and Path are for tests that
+// simulate a small machine in a directory: Root is prepended to every path, and Path replaces PATH.
 type Host struct {
 	F    sdk.Facts
 	Root string
@@ -62,8 +61,8 @@ func Gather() (sdk.Facts, error) {
 	return f, nil
 }
 
-// accountName asks id(1), which also knows the accounts of directory services. For an account without
-// a name, it returns the user ID.
+// accountName asks id(1), which also knows accounts from directory services such as LDAP. For an account
+// without a name, it returns the user ID.
 func accountName() string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

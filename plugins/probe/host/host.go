@@ -3,8 +3,8 @@
 // there is enough disk space, inodes and memory. It also checks the clock, and
 // whether the credential could be stored.
 //
-// It uses only the SDK's Host and changes nothing. If one check cannot find out the state
-// of the machine, the whole probe fails, because an unknown state must not count as good.
+// It uses only the SDK's Host and changes nothing. If one check cannot find out the state of the machine, the
+// whole probe fails, because an unknown state must not be reported as healthy.
 package host
 
 import (
@@ -87,8 +87,7 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	return found, nil
 }
 
-// needs[x] is the function that checks whether the machine meets the need x. Service managers
-// declare these needs.
+// needs maps each requirement that a service manager can declare to the function that checks it.
 var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
 	sdk.NeedLinger:     lingerDisabled,
 	sdk.NeedLogin:      loginBound,
@@ -197,7 +196,7 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 		return nil, err
 	}
 	spare := []string{f.User}
-	if !kills(string(r.Stdout), "root") { // a list replaces the default, which spares root
+	if !kills(string(r.Stdout), "root") { // root is exempt by default, but an explicit list replaces that default
 		spare = append(spare, "root")
 	}
 	return []sdk.Finding{{
@@ -265,7 +264,7 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
 		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s", size(free), size(memoryWarn), size(memoryBlock)),
-		Remedy: "stop programs that use much memory, or add memory",
+		Remedy: "stop programs that use a lot of memory, or add memory",
 	}}, nil
 }
 

@@ -35,8 +35,8 @@ func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error))
 	}
 }
 
-// bootout unloads the job, and returns when no domain has it any more. A graphical login can
-// load the job into "gui" while it is loaded in "user".
+// bootout unloads the job, and returns once it is gone from all domains. A graphical login can load the job
+// into "gui" while it is loaded in "user".
 func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return settle(ctx, s, func() (bool, error) {
 		_, d, _, err := loaded(ctx, h, s)
@@ -49,7 +49,7 @@ func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 		}
 		switch r.Exit {
 		case 0, exitNotLoaded, exitInProgress, exitAlready:
-			return true, fmt.Errorf("launchd does not unload %s/%s", d, Label(s))
+			return true, fmt.Errorf("launchd did not unload %s/%s", d, Label(s))
 		}
 		return r.Exit == exitIO, complaint("bootout", r)
 	})
@@ -70,7 +70,7 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 				return false, err
 			}
 			if last = complaint("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
-				return true, last // the next domain would get a second copy
+				return true, last // trying the next domain could load the job twice
 			}
 			again = again || r.Exit == exitIO
 		}
@@ -78,7 +78,7 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 	})
 }
 
-// kickScript starts the job in the domain that has it, or else loads it.
+// kickScript starts the job in the domain where it is loaded. If the job is not loaded, the script loads it.
 const kickScript = `label=$1 plist=$2 domains=$3; shift 3
 for d in $domains; do launchctl print "$d/$label" >/dev/null 2>&1 && exec launchctl kickstart "$@" "$d/$label"; done
 for d in $domains; do launchctl bootstrap "$d" "$plist" && exit; done`

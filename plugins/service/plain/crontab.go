@@ -36,7 +36,7 @@ func cronLine(s sdk.Spec) (string, error) {
 // It is needed when the crontab cannot be read.
 func notePath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
 
-// keepNote creates the file at notePath if has is true, and removes it otherwise.
+// keepNote creates the file at notePath if `has` is true, and removes it otherwise.
 func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 	_, err := h.Stat(ctx, notePath(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -120,10 +120,10 @@ func splitLines(text string) []string {
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 }
 
-// editCrontab replaces this installation's line in the crontab with a new line, or
-// removes the old one if line is empty. It writes nothing if the crontab is already right,
-// or if the present lines cannot be read completely. If the crontab cannot be changed, the
-// error wraps ErrUnsupported and says why, and the other lines are unchanged.
+// editCrontab replaces this installation's line in the crontab with a new line, or removes the old one if
+// line is empty. It writes nothing if the crontab is already right, or if the existing lines cannot be read
+// completely. If the crontab cannot be changed, the error wraps ErrUnsupported and says why, and the other
+// lines are unchanged.
 func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error {
 	before, err := readCrontab(ctx, h)
 	if err != nil {
@@ -162,8 +162,8 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	return fmt.Errorf("%w: the crontab cannot be written: %s", sdk.ErrUnsupported, failed)
 }
 
-// holds reports whether the crontab contains the wanted lines in the same order. Other lines
-// between them do no harm, because some crontab programs add lines of their own.
+// holds reports whether the crontab contains the wanted lines in the same order. Other lines between them are
+// allowed, because some crontab programs add lines of their own.
 func holds(lines, want []string) bool {
 	for _, l := range lines {
 		if len(want) > 0 && l == want[0] {

@@ -99,8 +99,8 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	return out, nil
 }
 
-// unitUser returns the value of User=. It is the user ID for a name that has only digits, which
-// systemd would read as another ID, and for a name with a space, which older versions refuse.
+// unitUser returns the value of User=. It uses the user ID instead of the name in two cases: systemd would
+// mistake an all-digit name for an ID, and older versions reject a name with a space.
 func unitUser(f sdk.Facts, s sdk.Spec) string {
 	if s.User == f.User && (strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")) {
 		return fmt.Sprint(f.UID)
@@ -160,8 +160,8 @@ func check(s sdk.Spec) error {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
-	// Refuse a latch that ConditionPathExists cannot express. The path stands there without quotes:
-	// systemd removes white space at both ends, and a backslash at the end continues the line.
+	// Refuse a latch that ConditionPathExists cannot express. That setting takes an unquoted path: systemd
+	// removes white space at both ends, and a backslash at the end continues the line.
 	if s.Latch != strings.TrimSpace(s.Latch) || strings.HasSuffix(s.Latch, `\`) {
 		return bad("latch %q ends in white space or a backslash", s.Latch)
 	}
@@ -204,10 +204,9 @@ func argument(s string) string {
 	return strings.ReplaceAll(quote(s), "$", "$$")
 }
 
-// execStart returns the command line for ExecStart. systemd 252 rejects the path of a program
-// that contains quote characters, even if it is quoted, and does not replace $$ in it. For
-// such a path, ExecStart therefore runs a shell that gets the path as an argument and
-// executes it.
+// execStart returns the command line for ExecStart. systemd 252 rejects a program path that contains quote
+// characters, even if it is quoted, and does not replace $$ in it. For such a path, ExecStart therefore runs
+// a shell that gets the path as an argument and executes it.
 func execStart(argv []string) string {
 	words := make([]string, 0, len(argv)+3)
 	if strings.ContainsAny(argv[0], `"'$\`) {

@@ -4,8 +4,8 @@
 // These settings of the unit keep sessions running and respect the latch:
 //
 //   - KillMode=process and Delegate=yes let sessions continue when the agent exits.
-//   - Delegate=yes also implies OOMPolicy=continue, which keeps the agent running when the
-//     kernel kills a session for lack of memory. systemd 239 has no OOMPolicy and acts the same.
+//   - Delegate=yes also implies OOMPolicy=continue, which keeps the agent running when the kernel kills a
+//     session for lack of memory. systemd 239 has no OOMPolicy but behaves the same way by default.
 //   - Restart=always together with ConditionPathExists=! restarts the agent after any
 //     failure, but not after a person has stopped it.
 //
@@ -189,7 +189,7 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return change(ctx, h, s, "restart", UnitName(s))
 }
 
-// Disable stops the unit, and systemd no longer starts it at boot.
+// Disable stops the unit and keeps it from starting at boot.
 func (Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	st, err := Manager{}.Status(ctx, h, s)
 	if err != nil {
