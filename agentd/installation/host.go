@@ -81,7 +81,14 @@ func Foreign(data string) (bool, error) {
 		return false, nil
 	}
 	s, err := survey(data)
-	return err == nil && (s.Runs(thisHost()) != data || s.Rival(thisHost(), data) != ""), err
+	if err != nil || s.Runs(thisHost()) != data {
+		return err == nil, err
+	}
+	// The lock may be left over from this host under a former name. The error makes the service try again.
+	if rival := s.Rival(thisHost(), data); rival != "" {
+		return false, fmt.Errorf("the host %s has the same machine ID and has locked %s", rival, data)
+	}
+	return false, nil
 }
 
 // Claim records that the installation in `data` belongs to this host.

@@ -47,7 +47,11 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.fails(9, "fleet start", install...)
 	w.must("fleet", "start", "box")
 
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "60s")
+	w.sh(h, "dana", "cd "+dataGlob+" && mv installation away")
+	w.fails(9, "files at", "uninstall", "box")
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && rm -rf ~/.local")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "60s")
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'")
 

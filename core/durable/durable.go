@@ -205,6 +205,10 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 // ReadSecret is like ReadPrivate, for a file that a person has named. It also accepts a secret that is
 // mounted into a container: the path can be a symbolic link, and a root-owned file can be group-readable.
 func ReadSecret(path string, max int64) ([]byte, error) {
+	// Another account must not be able to point the name at a different secret.
+	if st, err := os.Lstat(path); err == nil && ownerOf(st) != 0 && ownerOf(st) != os.Geteuid() {
+		return ReadPrivate(path, max)
+	}
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err

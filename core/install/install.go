@@ -135,6 +135,7 @@ type Options struct {
 // run is one install, update, rollback or uninstall in progress.
 type run struct {
 	*Env
+	orphan  bool // only the service is left, so nothing shows which machine it belongs to
 	removes bool // the run is an uninstall
 	reads   bool // the run changes nothing, so it takes no lock
 

@@ -64,7 +64,7 @@ func (r *run) findOrphan(ctx context.Context, places sites) (found bool, err err
 			return false, err
 		}
 		if r.record != nil {
-			r.remote.Manager = r.record.Manager
+			r.remote.Manager, r.orphan = r.record.Manager, true
 			return true, r.askSudo(ctx)
 		}
 	}

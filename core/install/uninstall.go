@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
@@ -76,6 +77,10 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 		return nil
 	case err != nil:
 		return err
+	case r.orphan && Running(row):
+		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: the agent's files at %s are gone, but the plane has recently heard from %s", r.config, row.Name).
+			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
+				command.Quote(append([]string{"fleet", "uninstall", r.link.Host}, r.link.SSHArgs...)...), row.ID)
 	case missing != nil && Running(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but the plane has recently heard from %s", missing, row.Name).
 			WithHint("to set the right destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)

@@ -61,11 +61,16 @@ claim() {
 	rm -f "$mine"
 }
 
-# owner fails if the data directory was deleted and installed again. The files there then
-# belong to another supervisor. A missing directory may only be unmounted.
+# owner fails if the data directory was installed again and now has another supervisor or
+# service manager. Missing files prove nothing, because the directory may be unmounted.
 owner() {
-	[ -d "${latch%/*}" ] || return 0
-	read -r pid token 2>/dev/null <"$state.pid" && [ "$pid" = $$ ]
+	if alive "$state.pid"; then
+		[ "$pid" = $$ ]
+	elif [ -e "$0" ]; then
+		claim || ! alive "$state.pid"
+	else
+		[ ! -e "${latch%/*}/installation" ]
+	fi
 }
 
 pause() { # a sleep that a signal ends
