@@ -20,11 +20,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file serves the API of a machine's agent at a local port, for programs that cannot use a
-// UNIX socket. The program that starts fleet forward creates a token and writes it to the standard
-// input of fleet. A request with that token has all rights of the person on the machine. Every
-// other request is refused before anything is sent to the machine. fleet stores only a digest of
-// that token, and never gives out the agent's own token.
+// This file serves the agent's API on a local port, for programs that cannot use a UNIX socket. The program
+// that starts fleet forward creates a token and writes it to fleet's standard input. A request with that token
+// can do everything that the person can do on the machine. Every other request is refused before anything is
+// sent to the machine. fleet stores only a digest of the caller's token, and never reveals the agent's own
+// token.
 
 // agentTarget is the TARGET that stands for the machine's agent.
 const agentTarget = "agent"
@@ -34,7 +34,7 @@ const (
 	maxCallerToken = 256
 )
 
-// callerToken reads the token for the port from standard input.
+// callerToken reads the token that protects the port from standard input, and returns its digest.
 func callerToken(c *command.Call) (secret.Digest, error) {
 	line, err := bufio.NewReader(io.LimitReader(textfile.NewReader(c.Input()), maxCallerToken+2)).ReadBytes('\n')
 	defer clear(line)
@@ -50,10 +50,10 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 	return secret.Of(string(t)).Digest(), nil
 }
 
-// agentPort serves the agent of a machine at a loopback port.
+// agentPort serves the agent's API on a loopback port.
 type agentPort struct {
 	target Target
-	caller secret.Digest // the digest of the token that requests must have
+	caller secret.Digest // digest of the token that every request must carry
 	slots  chan struct{} // one element for each open connection
 }
 
@@ -61,7 +61,7 @@ func newAgentPort(target Target, caller secret.Digest) *agentPort {
 	return &agentPort{target: target, caller: caller, slots: make(chan struct{}, maxForwarded)}
 }
 
-// serve returns when the listener is closed.
+// serve proxies requests to the agent until the listener is closed or the context ends.
 func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: loopback.IdleTimeout, ResponseHeaderTimeout: 0,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.Dial(ctx) }}
@@ -134,7 +134,7 @@ func (g *guardedPort) enter() bool {
 	}
 }
 
-// slotted is a connection that frees its slot at the first call of Close.
+// slotted is a connection that frees its slot when it is first closed.
 type slotted struct {
 	*net.TCPConn
 	free func()
@@ -148,9 +148,9 @@ func (s *slotted) Close() error {
 	return err
 }
 
-// renewing adds the agent's token to requests, and gets a new token if the agent refuses it. A
-// request with a body cannot be repeated with a new token. Before such a request, renewing
-// therefore checks the token with a request that has no body.
+// renewing is an http.RoundTripper that adds the agent's token to each request, and renews the token if the
+// agent rejects it. A request with a body cannot be retried, so the token is first tested with an empty GET
+// request.
 type renewing struct {
 	http.RoundTripper
 	target Target

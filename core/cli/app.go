@@ -31,9 +31,9 @@ func App(getenv func(string) string, version string) *command.App {
 	}
 }
 
-// Commands returns every command of fleet, in the order of fleet help. Commands that need SSH or
-// plugins have no function here. fleet-front passes them on to fleet-host, and package host has
-// their functions.
+// Commands returns all fleet commands, in the order in which fleet help lists them. Commands that need SSH or
+// plugins have no Run function here: package host implements them, and fleet-front hands them over to
+// fleet-host.
 func Commands(version string) []*command.Command {
 	return slices.Concat([]*command.Command{
 		loginCommand(), logoutCommand(), whoamiCommand(), webCommand(),
@@ -46,7 +46,7 @@ func Commands(version string) []*command.Command {
 	})
 }
 
-// passOn makes fleet-front start fleet-host for each command that has no function in this package.
+// passOn makes fleet-front start fleet-host for each command that this package does not implement.
 func passOn(table []*command.Command, group ...string) {
 	for _, c := range table {
 		name := append(slices.Clone(group), c.Name)
@@ -57,7 +57,7 @@ func passOn(table []*command.Command, group ...string) {
 	}
 }
 
-// becomeHost replaces this process by fleet-host, with the arguments as they were typed.
+// becomeHost returns a handler that replaces this process with fleet-host, keeping the same arguments.
 func becomeHost(name []string) func(context.Context, command.IO, []string) int {
 	return func(_ context.Context, std command.IO, args []string) int {
 		program, err := mux.Executable()

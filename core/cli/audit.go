@@ -61,8 +61,7 @@ func auditList(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// auditGrid returns the table of the audit log. In the column SUBJECT, a machine has its ID without
-// the prefix "machine:".
+// auditGrid formats audit entries as a table. The SUBJECT column omits the "machine:" prefix.
 func auditGrid(entries []wire.AuditEntry) *grid {
 	g := &grid{head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, flex: []int{2, 4, 5}}
 	for _, e := range entries {

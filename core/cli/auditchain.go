@@ -7,20 +7,20 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// auditChain verifies the audit log of a plane, entry by entry. It computes the hash of every entry
-// again. The log must contain the last entry that an earlier run verified.
+// auditChain verifies a plane's audit log by recomputing the hash of every entry. The log must contain the
+// last entry that an earlier run verified.
 //
-// The operator of a plane can remove the oldest entries. The log then begins with a later entry,
-// and another entry records the removal (wire.ActionAuditPrune). Such a log is valid only if that
-// last verified entry is still there, or was the last of the removed ones.
+// The plane's operator can prune the oldest entries, and a wire.ActionAuditPrune entry records this. A pruned
+// log is valid only if the previously verified entry is still in the log, or was the newest entry to be
+// pruned.
 type auditChain struct {
-	known    wire.AuditHead // the last entry that an earlier run verified; Seq 0: there is none
-	removed  wire.AuditHead // the last removed entry; Seq 0: none was removed
-	head     wire.AuditHead // the last verified entry of this run
-	recorded bool           // whether an entry that records the removal was found
+	known    wire.AuditHead // the last entry that an earlier run verified; zero on the first run
+	removed  wire.AuditHead // the newest pruned entry; zero if the log was never pruned
+	head     wire.AuditHead // the last entry that this run has verified
+	recorded bool           // whether this run has seen the entry that records the pruning
 }
 
-const auditBrokenHint = "save the log that the plane has now (fleet audit --jsonl), and compare it with the copy of planed serve --audit-sink;\n" +
+const auditBrokenHint = "save the plane's current log (fleet audit --jsonl), and compare it with the copy written by planed serve --audit-sink;\n" +
 	"if the plane was restored from a backup, accept the log with fleet audit verify --reset"
 
 func auditBroken(format string, args ...any) *fault.Error {
@@ -49,9 +49,8 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 	}
 	if e.Action == wire.ActionAuditPrune {
 		through, err := strconv.ParseUint(e.Detail["through"], 10, 64)
-		// The plane records a removal before it deletes the entries. If it was interrupted, it has
-		// deleted fewer entries than recorded, so through can be higher than the number of the last
-		// removed entry.
+		// The plane records a pruning before it deletes the entries. If the plane was interrupted in between,
+		// "through" can be higher than the number of the last entry that was actually deleted.
 		c.recorded = c.recorded || err == nil && through >= c.removed.Seq
 	}
 	c.head = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}

@@ -25,30 +25,27 @@ import (
 // fleet-host ends after Begin, the client can continue the command by itself.
 type Behalf interface {
 	Host
-	// Connected reports whether fleet-host has an open SSH connection to this alias of the SSH
-	// configuration.
+	// Connected reports whether fleet-host has an open SSH connection to the host with this alias.
 	Connected(alias string) bool
-	// Begin is called when everything is ready to start the session. input says whether the command
-	// reads standard input. Begin returns the ID for the session, and a context for it. If the client
-	// cannot write the output, that context ends, and its cause is an agentclient.ErrOutput.
+	// Begin is called just before the session starts. Set input if the command reads standard input. Begin
+	// returns the session's ID and context. If the client cannot write the output, the context is canceled
+	// with agentclient.ErrOutput as its cause.
 	Begin(ctx context.Context, input bool) (session string, within context.Context, err error)
-	// Stderr returns the writer for the standard error of the session. fleet's own messages do not
-	// belong there. They go to Stderr of the command.Call, because the client counts only the bytes of
-	// the session.
+	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
+	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
 	Stderr() io.Writer
 	// Gap reports that n bytes of the session's output are missing.
 	Gap(n int64)
-	// Flush sends the collected output to the client.
+	// Flush sends the buffered output to the client.
 	Flush() error
-	// Stream allows much output before Begin: when there is more than fleet-host can keep, Begin is
-	// called automatically. Without Stream, writing that much output before Begin is an error.
+	// Stream makes fleet-host call Begin automatically when its output buffer fills up. Without Stream,
+	// overflowing the buffer before Begin is an error.
 	Stream()
 }
 
-// RunFor runs a command for another process, over the connections of this process, and returns the
-// exit code. args, std and p are the arguments, the streams and the SSH environment of the other
-// process. If RunFor returns without having called Begin, the other process must run the command
-// itself.
+// RunFor runs a command for a client process, using fleet-host's connections, and returns the exit code. args,
+// std and p are the client's arguments, streams and SSH environment. If RunFor returns without calling Begin,
+// the client must run the command itself.
 func RunFor(ctx context.Context, b Behalf, p sshconfig.Person, args []string, std command.IO) int {
 	s := &server{own: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
 		r := operator.SSHResolver(getenv)
@@ -67,13 +64,12 @@ func RunFor(ctx context.Context, b Behalf, p sshconfig.Person, args []string, st
 	return 0
 }
 
-// runnable has the commands that fleet-host runs for another process: exec, and commands that only
-// read. If one of the flags that are listed for a command is set, the other process runs that
-// command itself.
+// runnable lists the commands that fleet-host can run for a client: exec, and some read-only commands. An
+// entry can name flags that fleet-host does not support. If one is set, the client runs the command itself.
 var runnable = map[string]func(Behalf, Reach) *command.Command{
 	"exec": func(b Behalf, reach Reach) *command.Command {
 		reach.Behalf = b
-		return unless(execCommand(reach), "t", "jsonl") // with --jsonl, this process holds back unfinished lines, which would be lost if it ended
+		return unless(execCommand(reach), "t", "jsonl") // --jsonl buffers partial lines, which would be lost if fleet-host exited
 	},
 	"ls":       func(b Behalf, _ Reach) *command.Command { return reads(b, lsCommand(), "watch") },
 	"show":     func(b Behalf, _ Reach) *command.Command { return reads(b, showCommand()) },
@@ -84,7 +80,7 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	},
 	"file": func(b Behalf, reach Reach) *command.Command {
 		c := fileCommand(reach)
-		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls, and cat of small files; fleet-front prints the large ones, because it can continue after a lost connection
+		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls, and cat for small files; fleet-front handles large files, because it can resume after a lost connection
 		return c
 	},
 	"host": func(b Behalf, _ Reach) *command.Command {
@@ -99,8 +95,8 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	},
 }
 
-// reads prepares a command that only reads. Begin is called when the command has succeeded, or
-// before that if the command has much output.
+// reads wraps a read-only command. Begin is called when the command succeeds, or earlier if the output buffer
+// fills up.
 func reads(b Behalf, cmd *command.Command, flags ...string) *command.Command {
 	cmd.Verbs = nil
 	run := begins(b, cmd).Run
@@ -111,8 +107,8 @@ func reads(b Behalf, cmd *command.Command, flags ...string) *command.Command {
 	return unless(cmd, flags...)
 }
 
-// begins makes a command call Begin after it has succeeded. If the command fails, Begin is not
-// called, so the other process runs the command again and reports the error.
+// begins wraps a command so that it calls Begin on success. On failure, Begin is not called, so the client
+// reruns the command and reports the error.
 func begins(b Behalf, cmd *command.Command) *command.Command {
 	run := cmd.Run
 	cmd.Run = func(ctx context.Context, c *command.Call) error {
@@ -125,9 +121,8 @@ func begins(b Behalf, cmd *command.Command) *command.Command {
 	return cmd
 }
 
-// unless makes a command fail if one of the flags is set, or if the argument that names the machine
-// is missing, because flags then select several machines. After this failure, the other process
-// runs the command itself.
+// unless wraps a command so that it fails in the cases that the client must handle itself: one of the given
+// flags is set, an input file is readable only by the client, or a selector replaces the MACHINE argument.
 func unless(cmd *command.Command, flags ...string) *command.Command {
 	run := cmd.Run
 	cmd.Run = func(ctx context.Context, c *command.Call) error {
@@ -166,14 +161,14 @@ func begin(ctx context.Context, b Behalf, a *agentclient.Client, req *wire.Sessi
 	return within, err
 }
 
-// rejoined is the state of a command that fleet-host began and did not finish. The zero value stands
+// rejoined holds the state needed to resume a command that fleet-host started but did not finish. It is zero
 // for a new command.
 type rejoined struct {
 	session string
 	output  int64 // the output offset at which to continue
 	signal  syscall.Signal
 	input   int64  // how many bytes of standard input were read
-	unsent  []byte // the last bytes that were read; the session has possibly not received them
+	unsent  []byte // the most recently read input, which may not have reached the session
 }
 
 // maxUnsent is the maximum length of rejoined.unsent, in bytes.
@@ -200,7 +195,7 @@ func rejoins(s string) (r rejoined, err error) {
 		defer f.Close()
 		st, err := f.Stat()
 		if err != nil || !st.Mode().IsRegular() || st.Size() > min(maxUnsent, r.input) {
-			return r, fault.Usagef("--%s names a descriptor that has no input", quick.RejoinFlag)
+			return r, fault.Usagef("--%s names a file descriptor that does not hold the unsent input", quick.RejoinFlag)
 		}
 		r.unsent = make([]byte, st.Size())
 		if _, err := f.ReadAt(r.unsent, 0); err != nil {

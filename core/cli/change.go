@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// deleteSingly is the highest number of machines for which fleet delete sends one request each.
+// deleteSingly is the threshold above which fleet delete deletes machines in batches, not one by one.
 const deleteSingly = 100
 
 func deleteCommand() *command.Command {
@@ -50,11 +50,11 @@ than 100 machines in groups of up to 256, unless --parallel or --max-failed is s
 			if err != nil {
 				return err
 			}
-			links, _ := linksByMachine(c) // without links, only the advice is less exact
+			links, _ := linksByMachine(c) // the links only improve the uninstall hint, so ignore errors
 			remove := client.Delete
 			if len(machines) > deleteSingly && !c.Given("parallel") && c.Int("max-failed") == 0 {
 				remove = client.Deleter().Delete
-				if err := c.Set("parallel", strconv.Itoa(2*wire.MaxDeletions)); err != nil { // one group fills while another is sent
+				if err := c.Set("parallel", strconv.Itoa(2*wire.MaxDeletions)); err != nil { // fill the next batch while the current one is being sent
 					return err
 				}
 			}
@@ -80,8 +80,8 @@ than 100 machines in groups of up to 256, unless --parallel or --max-failed is s
 		}}
 }
 
-// unlinkDeleted removes the links of deleted machines with one write, also after an interrupt. If fleet
-// is killed before that, the links stay, as they do when somebody else deletes a machine.
+// unlinkDeleted removes the links to deleted machines in a single write, even after an interrupt. If fleet is
+// killed first, the links remain, just as they do when somebody else deletes a machine.
 func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Machine) error {
 	if len(machines) == 0 {
 		return nil
@@ -157,8 +157,8 @@ func renameCommand() *command.Command {
 		}}
 }
 
-// Rename renames a machine at the plane. It also renames the machine's link and its address for orders,
-// because commands find these by name.
+// Rename renames a machine at the plane. It also updates the name in the locally stored link and order
+// address, because commands look up both by name.
 func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
 	m, err := client.Rename(ctx, id, name)
 	if err != nil {
@@ -223,7 +223,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-// atPlane returns the function that finds MACHINE at the plane.
+// atPlane returns a function that looks up a MACHINE argument at the plane.
 func atPlane(client *planeclient.Client) fanout.Find {
 	return func(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 		m, err := fanout.AtPlane(ctx, client, word, false)

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file completes the values that only the plane or this computer knows. The name of a value in the
-// help, such as MACHINE, selects the source. A source that fails gives no candidates and no error,
-// because the person is in the middle of a line.
+// This file provides shell completion for values that are stored at the plane or on this computer. The
+// placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
+// candidates, because an error message would disrupt the line being typed.
 
-// lookUpWithin limits the wait for the plane or another program. It is shorter than the limit for the
-// whole completion, so that the links still complete while the plane is silent.
+// lookUpWithin is the timeout for asking the plane or another program. It is shorter than the overall
+// completion timeout, which leaves time to fall back to the local links if the plane does not answer.
 const lookUpWithin = 700 * time.Millisecond
 
 func completeValues(ctx context.Context, c *command.Call, s command.Slot) (found []command.Candidate, files bool) {
@@ -68,14 +68,14 @@ func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Cl
 	ctx, cancel := context.WithTimeout(ctx, lookUpWithin)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)
-	if w.More { // without this word, the shell would insert a start that only the first page has in common
+	if w.More { // add a dummy word, or the shell would insert a prefix that only the first page of results shares
 		w.Words = append(w.Words, prefix+"...")
 	}
 	return w.Words, err
 }
 
-// completeMachines returns the names of machines, each with the suffix. If the plane does not answer,
-// the names come from the links.
+// completeMachines returns the matching machine names with suffix appended. If the plane does not answer, the
+// names come from the local links.
 func completeMachines(ctx context.Context, c *command.Call, prefix, suffix string) (found []command.Candidate) {
 	names, err := wordsAtPlane(ctx, c, (*planeclient.Client).Names, prefix)
 	if err != nil {
@@ -141,7 +141,8 @@ func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found
 	return found, false
 }
 
-// fitsName reports whether the name of a file continues the typed text. A hidden file needs its dot.
+// fitsName reports whether a file name starts with the typed text. Hidden files match only once the leading
+// dot is typed.
 func fitsName(name, typed string) bool {
 	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
 }

@@ -16,11 +16,12 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file completes the values that only a machine knows. It uses only SSH connections that are
-// already open. A new connection can wait for the touch of a security key, run a ProxyCommand that
-// opens a browser, or start an automatic update. The Tab key must do none of this.
+// This file provides shell completion for values that only a machine knows. It uses only SSH connections that
+// are already open. Opening a new one could wait for the person to touch a security key, run a ProxyCommand
+// that opens a browser, or start an automatic update. Pressing Tab must never do that.
 
-// ifConnected calls ask() with the agent of a machine, if the shared fleet-host is connected to it.
+// ifConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already
+// connected to the machine.
 func ifConnected(ctx context.Context, c *command.Call, machine string, ask func(*agentclient.Client)) {
 	link, found, _ := operator.FindLink(storedLinks(c), machine, true)
 	o, err := mux.OptionsOf(c)
@@ -50,7 +51,7 @@ func ifConnected(ctx context.Context, c *command.Call, machine string, ask func(
 	ask(a)
 }
 
-// withoutRoute is a Host that never sends the SSH configuration, which fleet-host needs for a new connection.
+// withoutRoute is a Host that withholds the SSH configuration, so fleet-host cannot open a new connection.
 type withoutRoute struct{ Host }
 
 func (w withoutRoute) Do(ctx context.Context, h mux.Hello, _ mux.Route) (net.Conn, *mux.Answer, error) {
@@ -86,13 +87,13 @@ func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.C
 }
 
 const (
-	// maxListedBytes limits the memory for the names of one directory.
+	// maxListedBytes limits the memory used for one directory listing.
 	maxListedBytes = 4 << 20
-	// maxFollowed is the largest number of candidates at which fleet asks whether a link leads to a directory.
+	// fleet checks whether symbolic links point to directories only if at most maxFollowed candidates match.
 	maxFollowed = 2
 )
 
-// completePaths returns the paths on a machine that continue the typed path. Each candidate starts with lead.
+// completePaths returns the remote paths that start with the typed text, each prefixed with lead.
 func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
@@ -116,7 +117,7 @@ func completePaths(ctx context.Context, c *command.Call, machine, lead, typed st
 			return nil
 		})
 		if err != nil {
-			return // with a part of the list, the shell could insert the wrong name
+			return // an incomplete list could make the shell insert the wrong name
 		}
 		for name, kind := range types {
 			if kind == wire.FileSymlink && len(types) <= maxFollowed {

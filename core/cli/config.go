@@ -16,7 +16,7 @@ import (
 )
 
 func configCommand() *command.Command {
-	// parallel is the only key of the configuration that is not a global flag.
+	// "parallel" is the only configuration key that is not a global flag.
 	parallel := &ufcli.IntFlag{Name: "parallel", Value: fanout.DefaultParallel, Hidden: true}
 	return &command.Command{Name: "config", Group: groupTools, Args: "[KEY]", Summary: "show each setting and where its value comes from", Max: 1,
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.

@@ -75,8 +75,8 @@ func checkPlaces(src, dst *copyPlace, recursive bool) error {
 	return nil
 }
 
-// localError returns the error for a local file. Exit code 5 means "not found" at the plane or
-// on a machine, so a missing local file is a general failure (1).
+// localError converts an error about a local file. Exit code 5 is reserved for things that are missing at the
+// plane or on a machine, so a missing local file gets the general exit code 1.
 func localError(err error) error {
 	final := refused(err)
 	if final == nil {
@@ -89,16 +89,16 @@ func localError(err error) error {
 	return final
 }
 
-// copyPlace is one end of a copy.
+// copyPlace is the source or the destination of a copy.
 type copyPlace struct {
 	word    string // the argument as the person typed it
 	machine string // "" for a local path
 	path    string
 
 	copyAgent
-	at string // the path with -w applied
-	id string // the ID in wire.TreeRequest; each end has its own, because both can be on the same machine
-	as string // wire.TreeInside or wire.TreeNamed, from the answer to the first attempt; "" before that
+	at string // the path, resolved against the workspace if -w is set
+	id string // wire.TreeRequest.ID; differs between source and destination, which may be on the same machine
+	as string // wire.TreeInside or wire.TreeNamed; "" until the destination has been examined
 }
 
 // parsePlace distinguishes MACHINE:PATH from a local path, as scp does.
@@ -110,8 +110,8 @@ func parsePlace(word string) *copyPlace {
 	return &copyPlace{word: word, machine: word[:colon], path: word[colon+1:]}
 }
 
-// base returns the last name of the path, or "." for the contents of a directory. It comes from
-// the argument, never from a machine.
+// base returns the last element of the path, or "." if the path means a directory's contents. The result
+// depends only on the command line, so a machine cannot influence it.
 func (p *copyPlace) base() string {
 	trimmed := strings.TrimRight(p.path, "/")
 	switch b := path.Base(trimmed); {
@@ -125,7 +125,7 @@ func (p *copyPlace) base() string {
 // maxProblems limits how many problems the JSON output lists.
 const maxProblems = 1000
 
-// copyRun is the copy of one source.
+// copyRun holds the state for copying one source.
 type copyRun struct {
 	call     *command.Call
 	src, dst *copyPlace
@@ -136,22 +136,22 @@ type copyRun struct {
 	problems []wire.CopyProblem
 	said     map[wire.CopyProblem]bool // problems that this or an earlier attempt has printed
 	reached  int64                     // the progress of this attempt: copied files plus copied bytes
-	furthest int64                     // the most progress that an earlier attempt has made
+	furthest int64                     // the highest value of "reached" in any earlier attempt
 }
 
-// uselessTries is the number of attempts without progress, one after the other, after which fleet
-// gives up. A time limit alone would end too early: each attempt first compares the files that were
-// copied before, which can take long.
+// uselessTries is how many consecutive attempts must make no progress before fleet gives up. A timeout alone
+// would give up too early, because each attempt starts by comparing the files that are already copied, which
+// can be slow.
 const uselessTries = 5
 
-// attempts starts the copy again after each lost connection. It returns when the copy is complete
-// or refused, or when the attempts have made no progress for too long.
+// attempts runs the copy, and retries whenever the connection is lost. It returns when the copy is complete or
+// refused, or has made no progress for too long.
 func (r *copyRun) attempts(ctx context.Context) (tree.Result, error) {
 	var since time.Time // when an attempt last made progress
 	useless := 0
 	for n := 0; ; n++ {
 		r.mu.Lock()
-		r.reached, r.failed, r.problems = 0, 0, r.problems[:0] // each attempt counts from 0
+		r.reached, r.failed, r.problems = 0, 0, r.problems[:0] // reset the counters for each attempt
 		r.mu.Unlock()
 		result, begun, err := r.attempt(ctx, n > 0)
 		switch {
@@ -177,7 +177,7 @@ func (r *copyRun) attempts(ctx context.Context) (tree.Result, error) {
 		}
 		if time.Since(since) > agentclient.DefaultPatience && useless >= uselessTries {
 			return result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
-				WithHint("the same command continues the copy")
+				WithHint("run the same command again to resume the copy")
 		}
 		select {
 		case <-ctx.Done():
@@ -187,7 +187,7 @@ func (r *copyRun) attempts(ctx context.Context) (tree.Result, error) {
 	}
 }
 
-// refused returns the final error if another attempt would fail the same way, else nil.
+// refused returns the error to report if err is permanent, or nil if a retry might succeed.
 func refused(err error) error {
 	if e := new(wire.Refusal); errors.As(err, &e) {
 		return fault.Of(agentclient.Refusal(wire.ErrorDetail{Code: e.Code, Message: e.Msg})).WithHint("%s", e.Hint)
@@ -202,13 +202,13 @@ func refused(err error) error {
 	return nil
 }
 
-// carrier is a Target that lets fleet-host run one attempt of a copy. fleet-host has the connection
-// to the machine, so the content does not pass through this process.
+// carrier is a Target that can delegate a copy attempt to fleet-host. fleet-host owns the connection to the
+// machine, so the data does not have to pass through this process.
 type carrier interface {
 	Carry(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error)
 }
 
-// attempt copies once. begun reports whether it reached the machines.
+// attempt tries the copy once. The result "begun" reports whether the machines were reached.
 func (r *copyRun) attempt(ctx context.Context, again bool) (_ tree.Result, begun bool, err error) {
 	recursive := r.call.Bool("r")
 	ask := func(p *copyPlace, op, base string) wire.TreeRequest {
@@ -293,7 +293,7 @@ func (r *copyRun) relay(ctx context.Context, ask func(p *copyPlace, op, base str
 	return result, true, err
 }
 
-// trouble records and prints a file that was not copied.
+// trouble records and reports that a file could not be copied.
 func (r *copyRun) trouble(p wire.CopyProblem) {
 	r.mu.Lock()
 	r.failed++

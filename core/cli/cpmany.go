@@ -17,15 +17,17 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file turns one `fleet cp` into copies from one source to one destination, which cp.go runs.
+// This file splits a `fleet cp` command into individual copies, each with one source and one destination.
+// cp.go runs these copies.
 //
-// Several sources need an existing directory and different names, so that one does not replace
-// another. fleet checks the arguments and the local files before the first copy. After that, a source
-// that a machine refuses does not stop the others.
+// With several sources, the destination must be an existing directory, and the sources must have different
+// names so that they do not overwrite each other. fleet checks the arguments and the local files before the
+// first copy. After that, if a machine refuses one source, the remaining sources are still copied.
 
 var copySpec = fanout.Spec{Does: "copy to it", Linked: true, Trailing: true}
 
-// selectedMachine stands in copyPlace.machine for each machine of a selector. It is not a valid name.
+// selectedMachine is the value of copyPlace.machine when a selector chooses the machines. No real machine can
+// have this name.
 const selectedMachine = "*"
 
 func runCp(ctx context.Context, c *command.Call, reach Reach) error {
@@ -110,16 +112,16 @@ type copier struct {
 	call     *command.Call
 	reach    Reach
 	selected fanout.Machine
-	agents   map[string]copyAgent // by copyPlace.machine
+	agents   map[string]copyAgent // keyed by copyPlace.machine
 }
 
-// copyAgent is the connection to one end of a copy.
+// copyAgent is the connection to the agent at the source or the destination.
 type copyAgent struct {
 	target Target
 	client *agentclient.Client
 }
 
-// run returns no document if the copy has failed as a whole.
+// run copies all sources and returns a summary. The summary is nil if the whole copy failed.
 func (k *copier) run(ctx context.Context, sources []copyPlace, dst copyPlace) (*wire.Copy, error) {
 	k.agents = map[string]copyAgent{}
 	defer func() {
@@ -195,7 +197,7 @@ func (k *copier) add(ctx context.Context, doc *wire.Copy, src, dst copyPlace) er
 	return nil
 }
 
-// open gives a place its connection, and applies -w.
+// open connects to the machine that p names, if any, and resolves p's path against the -w workspace.
 func (k *copier) open(ctx context.Context, p *copyPlace) (err error) {
 	if p.at = p.path; p.machine == "" {
 		return nil
@@ -218,7 +220,7 @@ func (k *copier) open(ctx context.Context, p *copyPlace) (err error) {
 	return err
 }
 
-// checkDirectory returns an error unless the destination of several sources is a directory.
+// checkDirectory returns an error unless dst is a directory, as required for copying several sources.
 func checkDirectory(ctx context.Context, dst copyPlace) error {
 	if dst.machine == "" {
 		if st, err := os.Stat(dst.path); err == nil && st.IsDir() {
@@ -232,7 +234,7 @@ func checkDirectory(ctx context.Context, dst copyPlace) error {
 	return fault.New(fault.Refused, wire.CodeNotADir, "cannot copy several sources: %q is not a directory", dst.word)
 }
 
-// diskSize is like byteSize, but also tells small sizes apart.
+// diskSize is like printable.Size, but prints sizes below 1 MiB in B or KiB.
 func diskSize(n int64) string {
 	switch {
 	case n < 1<<10:

@@ -16,11 +16,11 @@ import (
 // copyProgress shows the progress of a copy on the last line of a terminal. It removes that line
 // before anything else is printed. Its methods are safe for concurrent use.
 type copyProgress struct {
-	w     io.Writer // a terminal; nil: print nothing
+	w     io.Writer // the terminal, or nil to print nothing
 	began time.Time
 
 	// The goroutine that draws the progress bar reads these fields.
-	size         atomic.Int64 // the size, if a single file is copied; negative if it is not known
+	size         atomic.Int64 // total bytes when copying a single file; negative if unknown
 	files, bytes atomic.Int64
 
 	mu    sync.Mutex
@@ -75,7 +75,7 @@ func (p *copyProgress) words(decor.Statistics) string {
 	return fmt.Sprintf(" %d files  % .1f  % .1f/s", p.files.Load(), decor.SizeB1024(bytes), rate)
 }
 
-// done removes the line.
+// done erases the progress line.
 func (p *copyProgress) done() {
 	p.mu.Lock()
 	shown, bar := p.shown, p.bar

@@ -16,14 +16,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Target is a machine that a command connects to. The three-way match (R5) is done before a
-// stream to its agent opens.
+// Target is a machine that a command connects to. The machine must pass the three-way match (R5) before any
+// stream to its agent is opened.
 type Target interface {
 	agentclient.Dialer
 	ID() string
 	Name() string
-	// Control runs `agentd start` or `agentd stop` on the machine over SSH, for an agent that does not
-	// answer. For the verb "restart", it starts the agent unless a person has stopped it.
+	// Control runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer.
+	// The verb "restart" starts the agent unless a person has stopped it.
 	Control(ctx context.Context, verb string) (*wire.AgentStatus, error)
 	Close() error
 }
@@ -34,7 +34,7 @@ type Reach struct {
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error)
-	// Behalf is the client process, if this process runs the command for another one.
+	// Behalf represents the client when fleet-host runs a command for it. Otherwise Behalf is nil.
 	Behalf Behalf
 }
 
@@ -50,7 +50,7 @@ func DataPath(reach Reach) []*command.Command {
 
 const groupReach = "Reaching machines"
 
-// with connects to the agent of the machine that the first argument names, and calls f().
+// with connects to the machine named by the first argument, and calls f() with a client for its agent.
 func with(ctx context.Context, c *command.Call, reach Reach, f func(*fanout.One, Target, *agentclient.Client) error) error {
 	if err := fanout.CheckWord(c.Arg(0)); err != nil {
 		return err
@@ -74,7 +74,7 @@ func opened(ctx context.Context, o *fanout.One, reach Reach, f func(*fanout.One,
 	return f(o, t, client)
 }
 
-// deed is the part of a command that runs once for each machine, with a client of its agent.
+// deed is the part of a command that runs once per machine. It receives a client for the machine's agent.
 type deed func(ctx context.Context, o *fanout.One, t Target, a *agentclient.Client) (fanout.Outcome, error)
 
 // onAgents calls do() for every machine that the command line selects.
@@ -102,9 +102,8 @@ func reached(reach Reach, do deed) fanout.Do {
 	}
 }
 
-// endless returns an error if more machines are selected than --parallel allows at a time. It is
-// for commands that do not end by themselves: on the machines above the limit, such a command would
-// never start.
+// endless returns an error if more machines are selected than --parallel allows. Commands that run until
+// interrupted need this check, because the extra machines would never get their turn.
 func endless(c *command.Call, what string, machines []fanout.Machine) error {
 	if n := c.Int("parallel"); !c.Bool("dry-run") && len(machines) > n {
 		return fault.Usagef("%s does not end by itself, so --parallel must be at least %d", what, len(machines)).
@@ -113,7 +112,7 @@ func endless(c *command.Call, what string, machines []fanout.Machine) error {
 	return nil
 }
 
-// agentDeed returns a command that changes the agent of each machine and shows its state.
+// agentDeed returns a command that acts on each machine's agent and then prints the agent's state.
 func agentDeed(reach Reach, cmd command.Command, does string, do func(context.Context, *fanout.One, Target, *agentclient.Client) (*wire.AgentStatus, error)) *command.Command {
 	spec := fanout.Spec{Does: does, Linked: true}
 	cmd.Group, cmd.Args, cmd.Max = groupReach, "MACHINE|SELECTOR", 1
@@ -152,11 +151,11 @@ func killCommand(reach Reach) *command.Command {
 		}}
 }
 
-// numbered has the signals whose number is the same on every system.
+// numbered maps signal numbers to names, for the numbers that are the same on every system.
 var numbered = map[string]string{"1": "HUP", "2": "INT", "3": "QUIT", "6": "ABRT", "9": "KILL", "14": "ALRM", "15": "TERM"}
 
-// otherSignals has signals that only some systems know. The machine can know a signal that this
-// computer does not know.
+// otherSignals lists signals that exist only on some systems. The remote machine may support them even if this
+// computer does not.
 var otherSignals = []string{"EMT", "INFO", "PWR", "STKFLT", "POLL", "IO"}
 
 // checkSignal returns an error if no system has a signal with this name.
@@ -176,7 +175,7 @@ func checkSession(word string) error {
 	return nil
 }
 
-// connections returns the function that reports a lost and a restored connection.
+// connections returns a callback that tells the person when the connection is lost or restored.
 func connections(c *command.Call, t Target) func(text string) {
 	return func(text string) { c.Notef("fleet: %s: %s", t.Name(), text) }
 }

@@ -1,5 +1,4 @@
-// Package cli is the program fleet-front, and the table of all commands of fleet. It links
-// neither SSH nor plugins, so that it starts in a few milliseconds. fleet-host runs the
-// commands that need them. The package uses the APIs of the agent and of the plane, and does
-// not know how these work inside.
+// Package cli implements the fleet-front program and holds the table of all fleet commands. It imports no SSH
+// client or plugin code, so that fleet-front starts in a few milliseconds. Commands that need SSH or plugins
+// run in fleet-host. The package uses the agent and the plane only through their APIs.
 package cli

@@ -13,7 +13,7 @@ import (
 
 const envFileUsage = "read variables from the K=V lines of `FILE`, or - for standard input; quotes and # after = are part of the value"
 
-// maxEnvFile is the largest file of variables, in bytes.
+// maxEnvFile is the maximum size of an --env-file, in bytes.
 const maxEnvFile = 1 << 20
 
 // readEnvFiles adds the variables of each --env-file to env. A later file overrides an earlier one.
@@ -29,7 +29,7 @@ func readEnvFiles(c *command.Call, env map[string]string) error {
 	return nil
 }
 
-// readEnv adds the variables in a file, or on standard input, to env.
+// readEnv reads variables from the named file into env. The name "-" means standard input.
 func readEnv(c *command.Call, name string, env map[string]string) error {
 	if name == "-" {
 		return parseEnv(c.Input(), "standard input", env)
@@ -42,9 +42,9 @@ func readEnv(c *command.Call, name string, env map[string]string) error {
 	return parseEnv(f, name, env)
 }
 
-// parseEnv reads K=V lines. It skips empty lines and lines that start with #. Its errors never
-// quote a line, because the values can be secret. It refuses a file that is too large, because a
-// part of it would be a different environment.
+// parseEnv reads K=V lines, skipping empty lines and lines that start with #. Its errors never quote a line,
+// because values may be secret. It rejects an oversized file, because truncating the file would silently
+// change the environment.
 func parseEnv(r io.Reader, name string, env map[string]string) error {
 	text, err := io.ReadAll(io.LimitReader(r, maxEnvFile+1))
 	if err != nil {
@@ -60,7 +60,7 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		if t := strings.TrimSpace(line); t == "" || t[0] == '#' {
 			continue
 		}
-		if strings.Contains(line, "\x00") { // a variable can contain every other byte
+		if strings.Contains(line, "\x00") { // NUL is the only byte that a variable cannot contain
 			return fault.Usagef("%s: line %d: %s", name, n, textfile.ErrEncoding)
 		}
 		k, v, ok := strings.Cut(line, "=")
@@ -70,7 +70,7 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		if words := strings.Fields(k); len(words) == 2 && words[0] == "export" {
 			k = words[1]
 		}
-		if strings.ContainsFunc(k, unicode.IsSpace) || k[0] == '$' || k[0] == ';' { // the syntax of a shell or of an INI file
+		if strings.ContainsFunc(k, unicode.IsSpace) || k[0] == '$' || k[0] == ';' { // looks like shell or INI syntax
 			return fault.Usagef("%s: line %d is not K=V", name, n)
 		}
 		env[k] = v

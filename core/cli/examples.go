@@ -2,7 +2,7 @@ package cli
 
 import _ "embed"
 
-// Examples has the examples in the help of every command. See command.App.Examples for the format.
+// Examples holds the examples for each command's help text. See command.App.Examples for the format.
 //
 //go:embed examples.txt
 var Examples string

@@ -90,7 +90,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 		}}
 }
 
-// checkExec refuses flags that exclude each other.
+// checkExec rejects conflicting flags.
 func checkExec(c *command.Call, many bool) error {
 	switch {
 	case c.Bool("t") && c.Bool("detach"):
@@ -146,7 +146,7 @@ func execOn(ctx context.Context, behalf Behalf, o *fanout.One, t Target, a *agen
 		}
 		at.From, at.Input, at.Unsent = before.output, before.input, before.unsent
 		if before.signal != 0 {
-			syscall.Kill(os.Getpid(), before.signal) // send the signal to this process itself, which catches it and passes it to the command
+			syscall.Kill(os.Getpid(), before.signal) // raise the signal again, so that our handler forwards it to the command
 		}
 		within := ctx
 		if behalf != nil {
@@ -194,7 +194,7 @@ func detached(ctx context.Context, behalf Behalf, a *agentclient.Client, req wir
 	}}, nil
 }
 
-// unreadPatience is how long fleet tries to end a command whose output nobody reads.
+// unreadPatience is the timeout for terminating a command after fleet's output pipe has been closed.
 const unreadPatience = 10 * time.Second
 
 // unread reports whether the reader of fleet's output has closed the pipe, as head does.
@@ -202,16 +202,16 @@ func unread(err error) bool {
 	return errors.Is(err, agentclient.ErrOutput) && errors.Is(err, syscall.EPIPE)
 }
 
-// endUnread ends a command whose output nobody reads. It returns the exit code that a shell reports
-// for a local command after SIGPIPE. It sends SIGTERM, because many programs ignore SIGPIPE and end
-// only when a write fails. On the machine, the write does not fail.
+// endUnread terminates the remote command after fleet's output pipe has been closed. It returns the exit code
+// that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE, because many programs ignore
+// SIGPIPE and rely on a write error, which the remote command would never get.
 func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
 	defer cancel()
 	if _, err := a.Signal(ctx, id, "TERM"); err != nil {
 		var refused *agentclient.Error
 		if !errors.As(err, &refused) { // if the agent refuses the signal, the command has ended already
-			return nil, fmt.Errorf("cannot end session %s, whose output nobody reads any more: %w", id, err)
+			return nil, fmt.Errorf("cannot end session %s after the output pipe was closed: %w", id, err)
 		}
 	}
 	var exit frame.ExitStatus
@@ -315,18 +315,17 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 		}}
 }
 
-// streams selects what this process passes to a session. It always gets the output of the session.
+// streams selects what this process forwards to a session. The session's output is always received.
 type streams struct {
 	session *string // the ID of the session, for messages
 	input   bool    // pass standard input to the session
 	pty     bool    // the session has a terminal
-	hadPTY  bool    // the output comes from a terminal, even if the session has ended
+	hadPTY  bool    // the session has or had a terminal, so its output may change terminal modes
 	signals bool    // pass the first interrupt to the command
 }
 
-// attached connects the streams of this process to a session, and turns the end of the session
-// into an exit code. An interrupt that is not passed to the command disconnects and leaves the
-// command running.
+// attached connects this process's standard streams to a session, and converts the session's result to an exit
+// code. An interrupt is either forwarded to the command, or disconnects and leaves the command running.
 func attached(parent context.Context, o *fanout.One, t Target, with streams, run func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error)) error {
 	c := o.Call
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
@@ -358,14 +357,14 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 			c.Stderr.Printf("fleet: %s: %s\r\n", t.Name(), text)
 		}
 	}
-	// Because SIGPIPE is caught here, a write to a closed pipe returns an error and does not kill this
-	// process. The process must first end the command and restore the terminal.
+	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet
+	// still has to terminate the command and restore the terminal.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
-	restore()                                      // before the last messages, because a terminal in raw mode does not return to the left margin
-	if err != nil || exit.Gone || exit.Code != 0 { // a command that succeeds, such as tput, sets modes on purpose
+	restore()                                      // leave raw mode first, or the messages below would be misaligned
+	if err != nil || exit.Gone || exit.Code != 0 { // keep the modes after a success: commands such as tput set them on purpose
 		modes.reset()
 	}
 	if unread(err) {
@@ -403,7 +402,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	return nil
 }
 
-// attachLine returns the command that returns to a session.
+// attachLine returns the command line for reattaching to a session.
 func attachLine(c *command.Call, t Target, session string) string {
 	line := "fleet attach "
 	if c.Bool("forward-agent") {
@@ -412,16 +411,15 @@ func attachLine(c *command.Call, t Target, session string) string {
 	return line + command.Quote(t.Name()) + " " + session
 }
 
-// noProgram is the exit code for a command whose program does not exist, as in a shell.
+// noProgram is the shell's exit code for "command not found".
 const noProgram = 127
 
-// lastWrite is how long fleet waits for a write to its output after it has disconnected from the
-// command.
+// lastWrite is how long fleet waits for a pending write to finish after disconnecting from the session.
 const lastWrite = 2 * time.Second
 
-// untilLeft returns the result of run(). When the context ends, run() should return soon, but it
-// can hang in a write to a full pipe. untilLeft therefore waits for it only for two seconds
-// (lastWrite). The process exits soon after that, which also ends run().
+// untilLeft calls run() and returns its result. Once the context ends, untilLeft waits at most lastWrite,
+// because run() may be stuck writing to a full pipe. The abandoned goroutine ends when the process exits
+// shortly afterwards.
 func untilLeft(ctx context.Context, run func() (*frame.ExitStatus, error)) (exit *frame.ExitStatus, err error) {
 	ended := make(chan struct{})
 	var got *frame.ExitStatus
@@ -445,8 +443,8 @@ func untilLeft(ctx context.Context, run func() (*frame.ExitStatus, error)) (exit
 	}
 }
 
-// signals catches interrupts. If first is true, it sends the first interrupt to the returned
-// channel. For every other interrupt, it calls cancel().
+// signals catches interrupts and calls cancel() for each one. If "first" is set, the first interrupt is sent
+// to the returned channel instead.
 func signals(c *command.Call, first bool, cancel context.CancelCauseFunc) (<-chan string, func()) {
 	got, out, done := make(chan os.Signal, 4), make(chan string, 4), make(chan struct{})
 	stop := c.Signals(got, quick.Signals()...)

@@ -10,12 +10,12 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// maxSharedInput limits the input of a command on several machines, in bytes. The input stays in
-// memory, because it can be secret.
+// maxSharedInput is the maximum number of input bytes that fleet sends to several machines. The input may be
+// secret, so it is kept in memory instead of a temporary file.
 const maxSharedInput = 64 << 20
 
-// sharedInput reads the input of a command on several machines. It reads to the end before any command
-// starts, so that no machine runs half a script.
+// sharedInput reads the standard input that fleet sends to several machines. It reads everything before any
+// command starts, so that no machine runs half a script.
 func sharedInput(c *command.Call) ([]byte, error) {
 	if command.IsTerminal(c.Stdin) {
 		c.Notef("fleet: type the input for all machines, and end it with Ctrl-D")
@@ -31,8 +31,8 @@ func sharedInput(c *command.Call) ([]byte, error) {
 	return input, nil
 }
 
-// hasUnreadFile reports whether standard input is a file that nobody has begun to read. This is true for
-// "fleet exec … <script", but not inside of a "while read" loop.
+// hasUnreadFile reports whether standard input is a non-empty file that is still at offset 0. This is true for
+// "fleet exec … <script", but not inside a "while read" loop.
 func hasUnreadFile(c *command.Call) bool {
 	f, ok := c.Stdin.(*os.File)
 	if !ok {

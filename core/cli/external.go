@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// A program fleet-NAME on PATH is the command fleet NAME, as in git. fleet starts the program only
-// when the person runs that command. Help and completion never start it, because a script can ignore
-// its arguments and do its work.
+// As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program
+// only when the person runs that command. Help and completion never start it, because a script might ignore
+// arguments such as --help and make real changes.
 
 // externalCommands returns a command for each program fleet-NAME in the directories of path. It skips
 // relative directories, so that the working directory cannot add a command.
@@ -43,7 +43,8 @@ func externalCommands(path string) (found []*command.Command) {
 	return found
 }
 
-// externalName reports whether fleet-NAME can be a command. The helpers and plugins of fleet cannot.
+// externalName reports whether fleet-NAME may be used as a command. It excludes fleet's own helper programs
+// and plugins.
 func externalName(name string) bool {
 	kind, _, plugin := strings.Cut(name, "-")
 	return wire.CheckName(name) == nil && !slices.Contains([]string{"front", "host", "plugins"}, name) &&
@@ -62,8 +63,8 @@ func externalCommand(name, program string) *command.Command {
 		}}
 }
 
-// externalEnviron returns the environment of an external command. It has the variable of each global
-// setting that is not at its default. If the program calls fleet, the same settings therefore apply.
+// externalEnviron returns the environment for an external command. Each global setting that differs from its
+// default is exported as a variable, so the same settings apply if the program calls fleet.
 func externalEnviron(c *command.Call) ([]string, error) {
 	settings, err := operator.Settings(c)
 	if err != nil {
@@ -74,7 +75,7 @@ func externalEnviron(c *command.Call) ([]string, error) {
 		if s.Variable == "" || s.Source == wire.SettingDefault {
 			continue
 		}
-		if s.Key == "token_file" && s.Value != "" { // the program can change its directory
+		if s.Key == "token_file" && s.Value != "" { // the program may change its working directory
 			if s.Value, err = filepath.Abs(s.Value); err != nil {
 				return nil, err
 			}

@@ -58,11 +58,10 @@ func fileCommand(reach Reach) *command.Command {
 	return group
 }
 
-// fileDeed is the work of a command on one path of a machine.
+// fileDeed is the action that a fleet file subcommand performs on a remote path.
 type fileDeed func(ctx context.Context, c *command.Call, m fanout.Machine, a *agentclient.Client, path string) error
 
-// onPath returns the Run function of a command with the argument MACHINE:PATH. It calls check()
-// before it connects.
+// onPath builds the Run function for a command that takes MACHINE:PATH. check() runs before fleet connects.
 func onPath(reach Reach, check func(c *command.Call, path string) error, do fileDeed) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		machine, path, ok := strings.Cut(c.Arg(0), ":")
@@ -96,16 +95,14 @@ func onPath(reach Reach, check func(c *command.Call, path string) error, do file
 	}
 }
 
-// listAtMost limits how many entries of a directory --json prints, because it first keeps them all
-// in memory.
+// listAtMost is the maximum number of directory entries with --json, which holds all entries in memory.
 const listAtMost = 1 << 20
 
-// sortAtMost limits how many entries of a directory are sorted. A longer list is printed unsorted
-// while it arrives.
+// sortAtMost limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
 const sortAtMost = 20_000
 
-// listBytes and sortBytes limit the memory, in bytes, for the entries that listAtMost and
-// sortAtMost count. They are needed because a machine that was taken over can send very long names.
+// listBytes and sortBytes are the memory limits, in bytes, that accompany listAtMost and sortAtMost. Limiting
+// the number of entries is not enough, because a compromised machine can send very long names.
 const (
 	listBytes = 512 << 20
 	sortBytes = 64 << 20
@@ -201,9 +198,8 @@ func checkWrite(c *command.Call, path string) error {
 	return checkMatch(c, path)
 }
 
-// checkMatch returns an error if --if-match is given but empty. This happens by mistake, for
-// example in a script that has found no ETag. Without this check, fleet would change any version of
-// the file.
+// checkMatch rejects an empty --if-match, which a script might pass after failing to get an ETag. Without this
+// check, fleet would change the file unconditionally.
 func checkMatch(c *command.Call, path string) error {
 	if c.IsSet("if-match") && c.String("if-match") == "" {
 		return fault.Usagef("--if-match is empty")

@@ -44,7 +44,7 @@ func shown(name, id string) string {
 	return clean(name)
 }
 
-// pairs formats a map as k=v,… in the order of the keys.
+// pairs formats a map as a sorted, comma-separated list of k=v pairs.
 func pairs(m map[string]string) string {
 	out := make([]string, 0, len(m))
 	for k, v := range m {

@@ -102,7 +102,7 @@ of browsers, are refused.`,
 // forwardSpec is one argument of the form [[BIND:]PORT:]TARGET.
 type forwardSpec struct {
 	bind   string // a loopback address
-	port   uint16 // 0: any free port
+	port   uint16 // the local port, or 0 for any free port
 	target string // a port or socket on the machine, or agentTarget
 }
 
@@ -178,14 +178,14 @@ func notTarget(t string) string {
 const (
 	// maxForwarded is how many connections one command forwards at the same time.
 	maxForwarded = 512
-	// sessionEvery is how often fleet checks whether the session of a forward still runs.
+	// sessionEvery is how often fleet checks whether the session named by --session is still running.
 	sessionEvery = 2 * time.Second
-	// forwardIn limits the time to connect to the target.
+	// forwardIn is the timeout for connecting to the target.
 	forwardIn = 30 * time.Second
 )
 
-// forwardAll opens a listener for each element of specs and reverse, and forwards connections until the
-// context ends. With --session, it also ends when that session ends.
+// forwardAll opens a listener for each forward in "specs" and "reverse". It forwards connections until the
+// context is canceled or the session named by --session ends.
 func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs []forwardSpec, reverse []reverseSpec, port *agentPort) error {
 	c := o.Call
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -246,7 +246,7 @@ func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs
 
 func over(s *wire.Session) bool { return s.State == wire.SessionExited || s.State == wire.SessionGone }
 
-// forwarding is the state of one fleet forward.
+// forwarding holds the state of a running fleet forward command.
 type forwarding struct {
 	call   *command.Call
 	name   string
@@ -334,8 +334,7 @@ func (f *forwarding) trouble(err error) {
 	}
 }
 
-// follow ends the forward when the session ends. While the machine does not answer, the forward
-// continues.
+// follow stops forwarding when the session ends. Forwarding is not stopped while the machine is unreachable.
 func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCauseFunc) {
 	tick := time.NewTicker(sessionEvery)
 	defer tick.Stop()

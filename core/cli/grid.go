@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// screen is the stream that a table is printed on, with its width and colors.
+// screen describes where a table is printed: the stream, its width, and whether it supports color.
 type screen struct {
 	w      io.Writer
 	width  int
@@ -19,8 +19,8 @@ type screen struct {
 // tableWidth is the smallest width of a table. On a narrower terminal, the lines wrap.
 const tableWidth = 80
 
-// anyWidth is the width of a table that is not printed on a terminal. Such a table is never
-// shortened, so that grep finds every word.
+// anyWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
+// finds every word.
 const anyWidth = math.MaxInt
 
 func screenOf(c *command.Call) screen {
@@ -57,17 +57,18 @@ func (s screen) paint(text string, sh shade) string {
 	return colours[sh] + text + "\x1b[0m"
 }
 
-// grid is a table. flex lists the columns that can be shortened. If the lines are longer than the
-// screen, the widest of these columns is shortened first.
+// grid is a table. The flex field lists the columns that may be truncated. If the table is wider than the
+// screen, the widest of these columns is truncated first.
 type grid struct {
 	head []string
 	flex []int
 	rows [][]cell
-	// above has the widths of the columns if the grid continues a printed table. It then has no head.
+	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
+	// the header is omitted.
 	above []int
 }
 
-// follow makes the grid continue a table, unless the grid has additional columns. previous can be nil.
+// follow makes t a continuation of the previous grid. It does nothing if previous is nil or has fewer columns.
 func (t *grid) follow(previous *grid) {
 	if previous != nil && len(previous.head) >= len(t.head) {
 		t.head, t.above = previous.head, previous.widths(anyWidth)
@@ -127,7 +128,7 @@ func (t *grid) write(s screen) error {
 	widths := t.widths(s.width)
 	var b strings.Builder
 	line := func(cells []cell) {
-		at := 0 // the current column; spaces are written only before text
+		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
 		want := 0
 		for i, c := range cells {
 			text := fit(c.text, widths[i])

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/proxy/proxyflag"
 )
 
-// The commands in this file need SSH or plugins. Their functions are therefore in package host,
-// under the full names of the commands.
+// The commands in this file need SSH or plugins, so package host implements them. It matches each
+// implementation to its command by the full command name.
 
 // These specs tell package fanout how update, rollback and uninstall select machines.
 var (

@@ -31,7 +31,7 @@ func hostCommand() *command.Command {
 		}}
 }
 
-// linksDoc is fleet.links/v1.
+// linksDoc is the JSON document with the schema fleet.links/v1.
 type linksDoc struct {
 	Schema string          `json:"schema"`
 	Plane  string          `json:"plane"`
@@ -116,8 +116,8 @@ func hostUnlink(ctx context.Context, c *command.Call) error {
 	return err
 }
 
-// hostExport prints the links without the results of their last connections, which mean nothing on
-// another computer.
+// hostExport prints the links. It omits each link's last connection result, which is meaningless on another
+// computer.
 func hostExport(_ context.Context, c *command.Call) error {
 	p, all, err := links(c)
 	if err != nil {
@@ -129,7 +129,7 @@ func hostExport(_ context.Context, c *command.Call) error {
 	return command.WriteJSON(c.Stdout.Raw(), linksDoc{wire.SchemaLinks, p.URL(), all}, true)
 }
 
-// maxImport is the largest imported document, in bytes.
+// maxImport is the maximum size of an imported document, in bytes.
 const maxImport = 64 << 20
 
 func hostImport(ctx context.Context, c *command.Call) error {

@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// workspacePathFlag is -w for the commands that work on files.
+// workspacePathFlag returns the -w flag for the commands that work on files.
 func workspacePathFlag() ufcli.Flag {
 	return &ufcli.StringFlag{Name: "w", Aliases: []string{"workspace"}, Usage: "start relative paths on a machine in `WORKSPACE`"}
 }
 
-// checkWorkspaceFlag refuses an invalid -w. An empty variable in a script must not select the home
-// directory.
+// checkWorkspaceFlag rejects an invalid or empty -w. Otherwise, an unset variable in a script would silently
+// select the home directory.
 func checkWorkspaceFlag(c *command.Call) error {
 	if err := wire.CheckWorkspaceName(c.String("w")); err != nil && c.IsSet("w") {
 		return fault.Usagef("-w: %s", err)
@@ -27,8 +27,8 @@ func checkWorkspaceFlag(c *command.Call) error {
 	return nil
 }
 
-// inWorkspace applies -w to a path on a machine. It does not clean the path, because a final / or /.
-// has a meaning.
+// inWorkspace resolves a remote path against the -w workspace. It does not clean the path, because a trailing
+// "/" or "/." is significant.
 func inWorkspace(ctx context.Context, c *command.Call, a *agentclient.Client, path string) (string, error) {
 	if c.String("w") == "" || strings.HasPrefix(path, "/") || strings.HasPrefix(path+"/", "~/") {
 		return path, nil
@@ -40,9 +40,9 @@ func inWorkspace(ctx context.Context, c *command.Call, a *agentclient.Client, pa
 	return w.Path + "/" + path, nil
 }
 
-// showPrepare returns the context for starting a session. If the command c runs on a terminal, the person
-// then sees the output of the workspace's prepare script. Standard output decides, because fleet-host
-// knows only whether that stream of its client is a terminal.
+// showPrepare returns a context for starting a session. If standard output is a terminal, the context makes
+// fleet show the output of the workspace's prepare script. That output goes to standard error, but fleet-host
+// cannot tell whether its client's standard error is a terminal.
 func showPrepare(ctx context.Context, c *command.Call, o *fanout.One) context.Context {
 	if c.String("w") == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return ctx

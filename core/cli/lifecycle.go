@@ -51,7 +51,7 @@ func restartCommand(reach Reach) *command.Command {
 		})
 }
 
-// awaitRestart waits until the new process of the agent answers.
+// awaitRestart waits until the new agent process answers.
 func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.AgentStatus) (*wire.AgentStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
@@ -122,7 +122,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		switch {
 		case err == nil && s.Sessions > 0:
 			busy = many(s.Sessions, "session still runs", "sessions still run")
-		case err == nil && s.Workspaces > 0: // the scripts of a workspace run, and a session that was requested before the drain can still start there
+		case err == nil && s.Workspaces > 0: // workspace scripts are running, and may be followed by a session that was requested before the drain
 			busy = many(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil

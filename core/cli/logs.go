@@ -89,7 +89,7 @@ func logOutput(o *fanout.One) io.Writer {
 	return printable.Lines(o.Out)
 }
 
-// logsAtPlane is fleet logs with --request or --uploaded.
+// logsAtPlane implements fleet logs --request and fleet logs --uploaded.
 func logsAtPlane(ctx context.Context, c *command.Call) error {
 	spec, do := fanout.Spec{Does: "show its uploaded log", Streams: true}, showUploaded
 	if c.Bool("request") {
@@ -131,12 +131,12 @@ func requestLog(ctx context.Context, o *fanout.One, p *planeclient.Client) (fano
 	return printLog(o, log, o.Int("n"))
 }
 
-// awaitLog waits for a log that answers the open request of m, or a later request. Other people can
-// replace the request, or open the next one, while fleet waits.
+// awaitLog waits until the machine uploads its log. It also accepts an upload for a later request, because
+// somebody else may request the log while fleet is waiting.
 func awaitLog(ctx context.Context, o *fanout.One, p *planeclient.Client, m wire.Machine) (log wire.Log, err error) {
 	asked, arrived := m.Requests.Logs, false
 	name := command.Quote(o.Label())
-	lost := fault.New(fault.Failure, "request_lost", "the plane has neither the request nor the log of %s", o.Label()).
+	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", o.Label()).
 		WithHint("fleet logs %s --request --wait", name)
 	if asked == nil {
 		return log, lost
@@ -190,11 +190,11 @@ func showUploaded(ctx context.Context, o *fanout.One, p *planeclient.Client) (fa
 	return printLog(o, log, wire.MaxLogLines)
 }
 
-// printLog prints the last n lines. The log has more lines if somebody else asked for more.
+// printLog prints the last n lines of an uploaded log, which may be longer if somebody else requested it.
 func printLog(o *fanout.One, log wire.Log, n int) (fanout.Outcome, error) {
 	text := logtext.Tail([]byte(log.Text), n)
 	if log.Truncated && len(text) == len(log.Text) {
-		o.Notef("older lines are missing, because an upload has at most %d KiB", wire.MaxLog>>10)
+		o.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLog>>10)
 	}
 	_, err := logOutput(o).Write(text)
 	return fanout.Outcome{Printed: true}, err

@@ -11,9 +11,9 @@ import (
 // tableRows is how many rows of a long table are aligned and printed together.
 const tableRows = 5000
 
-// longList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same
-// JSON document that Call.Print would print. After an error, the document stays incomplete, so
-// that no program takes a part of the list for the whole.
+// longList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
+// document that Call.Print would print. After an error, the document is left unterminated, so that no program
+// mistakes a partial list for a complete one.
 type longList[T any] struct {
 	// head is the document for --json, with an empty array as its last field. It must be set before
 	// the first call of add or end.
@@ -23,7 +23,7 @@ type longList[T any] struct {
 	lines, json bool
 	count       int
 	text        bytes.Buffer  // JSON that was not printed yet
-	enc         *json.Encoder // writes to text
+	enc         *json.Encoder // writes to the "text" buffer
 	table       func([]T) *grid
 	held        []T   // rows of the table that were not printed yet
 	printed     *grid // the previous part of the table
@@ -88,13 +88,13 @@ func (l *longList[T]) flush() error {
 	return g.write(screenOf(l.call))
 }
 
-// end finishes the output. err is the outcome of reading the list, and empty is the note that
-// replaces a table without rows.
+// end finishes the output. err is the error from reading the list, if any. If the table has no rows, the
+// message in "empty" is printed instead.
 func (l *longList[T]) end(err error, empty string) error {
 	switch {
 	case err != nil:
 		if l.lines {
-			l.flush() // each line is useful by itself
+			l.flush() // JSON Lines are useful even if the list is incomplete
 		}
 		return err
 	case l.json && l.count == 0:

@@ -70,15 +70,15 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 		}}
 }
 
-// noteRefused tells the person how many requests with a wrong gate token the plane has refused.
-// Machines that send such requests look absent.
+// noteRefused reports how many requests the plane has refused because their gate token was wrong. Machines
+// that send such requests appear absent.
 func noteRefused(c *command.Call, list wire.Machines) {
 	if g := list.GateRefused; g != nil {
-		c.Notef("since %[2]s, %[1]s refused because of a wrong gate token; machines that send it look absent", many(int(g.Requests), "request was", "requests were"), g.Since)
+		c.Notef("since %[2]s, %[1]s refused because of a wrong gate token; machines with a wrong token look absent", many(int(g.Requests), "request was", "requests were"), g.Since)
 	}
 }
 
-// printMachines prints the pages of a list while they arrive.
+// printMachines prints a machine list page by page, as the pages arrive.
 func printMachines(c *command.Call, view listView, pages func(each func(wire.Machines) error) error) error {
 	out := newLongList(c, view.grid)
 	sorter := &roomSorter{view: view, dir: c.Getenv("TMPDIR")}
@@ -133,7 +133,7 @@ func readinessWords(r wire.MachineReadiness) string {
 	return r.State
 }
 
-// blockerWord returns the first blocker and the number of others.
+// blockerWord returns the first blocker's code, followed by "+N" if there are N more. It skips warnings.
 func blockerWord(b []wire.Blocker) string {
 	n, first := 0, ""
 	for _, x := range b {
@@ -201,8 +201,8 @@ func watchScreen(c *command.Call, view listView) func([]wire.Machine) error {
 	}
 }
 
-// watchLines returns a function that prints each machine that changed or is no longer in the list.
-// The time of the last check does not count as a change.
+// watchLines returns a function that prints each machine that has changed or left the list. The comparison
+// ignores the time of the last check.
 func watchLines(c *command.Call, view listView) func([]wire.Machine) error {
 	before := map[string]wire.Machine{}
 	return func(list []wire.Machine) error {
@@ -212,7 +212,7 @@ func watchLines(c *command.Call, view listView) func([]wire.Machine) error {
 			still := m
 			still.LastCheck, still.LastCheckAgeS = nil, nil
 			if !view.wide && !c.Bool("jsonl") {
-				still.Capacity, still.Readiness.At = nil, nil // the line would be the same as before
+				still.Capacity, still.Readiness.At = nil, nil // these fields are not printed, so ignore changes to them
 			}
 			now[m.ID] = still
 			if was, ok := before[m.ID]; ok && reflect.DeepEqual(was, still) {

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listFilter checks the arguments of fleet ls, and returns the filter of its flags.
+// listFilter validates the arguments of fleet ls, and builds a filter from the flags.
 func listFilter(c *command.Call) (wire.MachineFilter, error) {
 	f, err := fanout.Filter(c)
 	if err == nil && len(c.Args) > 0 && f != (wire.MachineFilter{}) {
@@ -25,16 +25,16 @@ func listFilter(c *command.Call) (wire.MachineFilter, error) {
 	return f, err
 }
 
-// namedMachines are the machines that the arguments of fleet ls match.
+// namedMachines fetches the machines that are named as arguments to fleet ls.
 type namedMachines struct {
 	call     *command.Call
 	plane    *planeclient.Client
-	watching bool // a fetch has succeeded, so a missing machine has only left the list
+	watching bool // set after the first successful fetch; from then on, a missing machine is not an error
 }
 
 func (n *namedMachines) fetch(ctx context.Context) (list wire.Machines, err error) {
-	// The first word always gets its own request, because the list needs the head of this response.
-	// If Resolve fails, the other words get their own requests too.
+	// The first argument is always looked up separately, because that response supplies PlaneTime and
+	// GateRefused. If Resolve fails, the other arguments are looked up separately too.
 	unique, _ := n.plane.Resolve(ctx, n.call.Args[1:])
 	for i, word := range n.call.Args {
 		if m, ok := unique[word]; ok && i > 0 {
@@ -46,7 +46,7 @@ func (n *namedMachines) fetch(ctx context.Context) (list wire.Machines, err erro
 		case err == nil && len(found.Machines) == 0:
 			err = fanout.NoMachine(word, found.Similar)
 		case found.More > 0:
-			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines, and an argument can list only %d", word, len(found.Machines)+found.More, len(found.Machines)).
+			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)", word, len(found.Machines)+found.More, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")
 		}
 		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {

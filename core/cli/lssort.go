@@ -19,16 +19,16 @@ const (
 	sortInFile   = 8 << 30
 )
 
-// roomSorter sorts machines by their capacity. The plane cannot send pages in this order, because
-// capacities change between two requests. The rows of a long list wait in a temporary file without a
-// name, and only 24 bytes for each stay in memory.
+// roomSorter sorts machines by capacity. The plane cannot paginate in this order, because capacities change
+// between requests. A long list spills to an unlinked temporary file, and only 24 bytes per row stay in
+// memory.
 type roomSorter struct {
 	view    listView
-	dir     string // for the file; "" is the default of the system
+	dir     string // directory for the temporary file; "" means the system default
 	rows    []sortedRow
-	file    *os.File     // nil while all rows fit into rest
+	file    *os.File     // nil as long as all rows fit in memory
 	written int64        // the size of the file
-	rest    bytes.Buffer // the rows behind those in the file
+	rest    bytes.Buffer // the rows that have not been written to the file yet
 }
 
 type sortedRow struct {
@@ -67,7 +67,7 @@ func (s *roomSorter) spill() (err error) {
 	return err
 }
 
-// each calls f for each machine, the one with the most room first. Equal machines keep their order.
+// each calls f for every machine, starting with the most spare capacity. Ties keep their original order.
 func (s *roomSorter) each(f func(*wire.Machine) error) error {
 	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.room, a.room), cmp.Compare(a.start, b.start)) })
 	var m wire.Machine

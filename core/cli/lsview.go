@@ -18,9 +18,9 @@ import (
 
 // listView holds the sort order and the columns of fleet ls.
 type listView struct {
-	room  func(*wire.Capacity) float64 // the machine with the highest value comes first; nil: sort by name
+	room  func(*wire.Capacity) float64 // the sort key, highest first; if nil, machines are sorted by name
 	wide  bool
-	links func() (map[string]operator.Link, error) // by machine ID; the first call reads the file
+	links func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
 const sortKeys = "name, free-memory, free-disk, cpus or load"
@@ -46,7 +46,7 @@ func listViewOf(c *command.Call) (listView, error) {
 	case !v.wide:
 		return v, nil
 	case c.WantsJSON():
-		return v, fault.Usagef("-o wide is a table, so it does not work with --json or --jsonl")
+		return v, fault.Usagef("-o wide prints a table, so it does not work with --json or --jsonl")
 	}
 	_, err := v.links()
 	return v, err
@@ -67,11 +67,12 @@ func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 
 // link returns the link of a machine, or the zero value.
 func (v listView) link(id string) operator.Link {
-	links, _ := v.links() // listViewOf reports the error if the person asked for the links
+	links, _ := v.links() // an error matters only for -o wide, where listViewOf has already reported it
 	return links[id]
 }
 
-// sort puts machines without a capacity last. Equal machines are sorted by name.
+// sort orders the machines according to --sort, breaking ties by name. Machines with unknown capacity come
+// last.
 func (v listView) sort(machines []wire.Machine) {
 	planeclient.SortMachines(machines)
 	if v.room == nil {
@@ -110,10 +111,10 @@ func (v listView) grid(machines []wire.Machine) *grid {
 	return g
 }
 
-// shortID is how many characters of an ID a table shows. They hold 40 random bits.
+// shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
 const shortID = 10
 
-// shareName reports whether two machines have the same name, as the accounts of one host do.
+// shareName reports whether any two machines have the same name, which is common if they share a host.
 func shareName(machines []wire.Machine) bool {
 	seen := make(map[string]bool, len(machines))
 	for i := range machines {

@@ -20,8 +20,7 @@ const (
 	// rollWait is the default of --timeout.
 	rollWait = 15 * time.Minute
 	lookEach = time.Second
-	// drillBack is how much longer than --timeout fleet waits for a drill, because the drill still
-	// has to return to the old version.
+	// drillBack is the extra time after --timeout that fleet allows for a drill to return to the old version.
 	drillBack = 10 * time.Minute
 )
 
@@ -62,15 +61,14 @@ func materialFlags(more ...ufcli.Flag) []ufcli.Flag {
 		command.DurationFlag("timeout", "give up after `D`; 0 means no limit", rollWait))
 }
 
-// mover has the parts of a rotation that differ between the kinds of material.
+// mover implements the parts of a rotation that depend on the kind of material.
 type mover interface {
 	kind() string
-	// begin and abort complete a request before it is sent. They can call now() to get the current
-	// state of the rotation. If joins is true, a rotation to the same value is running already.
+	// begin and abort fill in req before it is sent. Both can call now() to get the rotation's current state.
+	// begin returns true if a rotation to the same value is already running.
 	begin(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) (joins bool, err error)
 	abort(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) error
-	// seen is called with the state of the rotation every second while it runs, and once after its
-	// end.
+	// seen receives the rotation's state every second, and once more after the rotation ends.
 	seen(ctx context.Context, r wire.MaterialRotation)
 }
 
@@ -86,7 +84,7 @@ func (gateMover) abort(context.Context, func() (wire.MaterialRotation, error), *
 }
 func (gateMover) seen(context.Context, wire.MaterialRotation) {}
 
-// word returns the name of a kind of material on the command line.
+// word returns the fleet rotate subcommand for a kind of material.
 func word(kind string) string {
 	if kind == wire.MaterialTrust {
 		return "ca"
@@ -94,7 +92,7 @@ func word(kind string) string {
 	return kind
 }
 
-// thing returns the name of a kind of material in a sentence.
+// thing returns the name that messages use for a kind of material.
 func thing(kind string) string {
 	switch kind {
 	case wire.MaterialGate:
@@ -124,7 +122,7 @@ is already running.`,
 			}}}}
 }
 
-// checkMaterial refuses flags that exclude each other.
+// checkMaterial validates the flags and arguments of fleet rotate gate, url and ca.
 func checkMaterial(c *command.Call, kind string) error {
 	leave := leaving(c)
 	if len(c.Args) > 0 && !c.IsSet("leave") {
@@ -149,7 +147,7 @@ func checkMaterial(c *command.Call, kind string) error {
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 	for _, w := range leave {
-		if strings.HasPrefix(w, "/") { // w is a path at the plane, which stands for all unknown callers of that path
+		if strings.HasPrefix(w, "/") { // a URL path names the unknown callers of that endpoint, not a machine
 			continue
 		}
 		if err := fanout.CheckWord(w); err != nil {
@@ -159,16 +157,14 @@ func checkMaterial(c *command.Call, kind string) error {
 	return nil
 }
 
-// resumes reports whether the command can only continue a running rotation. This is the case with
-// --resume. It is also the case if --to is missing, because a new rotation of the URL or the root
-// certificate needs a new value. A rotation of the gate token needs none.
+// resumes reports whether the command continues a running rotation instead of starting one. That is true with
+// --resume, and for fleet rotate url or ca without --to or --abort.
 func resumes(c *command.Call, kind string) bool {
 	return c.Bool("resume") || kind != wire.MaterialGate && !c.Bool("abort") && !c.IsSet("to")
 }
 
-// leaving returns the values of --leave, followed by the arguments of the command, which mean the
-// same. Each word names a machine, or a path at the plane. Such a path stands for all unknown
-// callers that use it.
+// leaving returns the stragglers to skip: the --leave values and any positional arguments. Each is either a
+// machine, or a URL path that stands for all unknown callers of that endpoint.
 func leaving(c *command.Call) []string { return append(c.StringSlice("leave"), c.Args...) }
 
 // rotateMaterial runs fleet rotate gate, url and ca.
@@ -230,8 +226,7 @@ func rotateMaterial(ctx context.Context, c *command.Call, p *planeclient.Client,
 	return nil
 }
 
-// leaves converts the words of --leave for the request: the name of a machine becomes its ID, and
-// the path of unknown callers stays as it is.
+// leaves resolves the machine names given with --leave to IDs. URL paths are returned unchanged.
 func leaves(ctx context.Context, c *command.Call, p *planeclient.Client, words []string) (names []string, err error) {
 	for _, w := range words {
 		if strings.HasPrefix(w, "/") {
@@ -269,11 +264,11 @@ func drill(ctx context.Context, c *command.Call, p *planeclient.Client) error {
 	return nil
 }
 
-// errWaited is the cause of the canceled context after --timeout has expired.
+// errWaited is the context's cancellation cause when --timeout expires.
 var errWaited = errors.New("timed out")
 
-// watchRotation prints the steps of the rotation until it ends. It continues while the plane
-// does not answer. It returns the last known state, even with an error.
+// watchRotation prints each step until the rotation ends. It keeps retrying if the plane is unreachable. It
+// returns the last known state even on error.
 func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration,
 	seen func(context.Context, wire.MaterialRotation)) (wire.MaterialRotation, error) {
 	if limit > 0 {
@@ -337,8 +332,7 @@ func rotationLeft(c *command.Call, r wire.MaterialRotation, err error) error {
 		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", word(r.Kind))
 }
 
-// holding returns the stragglers for which the rotation still waits, because --leave did not name
-// them.
+// holding returns the stragglers that still hold up the rotation, that is, those not named with --leave.
 func holding(all []wire.RotationStraggler) (held []wire.RotationStraggler) {
 	for _, s := range all {
 		if !s.Left {
@@ -350,7 +344,7 @@ func holding(all []wire.RotationStraggler) (held []wire.RotationStraggler) {
 
 const maxNames = 10
 
-// names lists the first stragglers on one line.
+// names lists up to maxNames stragglers on one line.
 func names(all []wire.RotationStraggler) string {
 	var words []string
 	for _, s := range all[:min(len(all), maxNames)] {

@@ -15,11 +15,11 @@ import (
 // duplicates.
 type Namesake struct {
 	wire.Machine
-	Link *operator.Link // nil if this computer has no link
+	Link *operator.Link // nil if this computer has no link to the machine
 }
 
-// Namesakes returns the other machines with the same name as machine id. If the request to the plane
-// fails, it returns nil, because the caller's command has already succeeded.
+// Namesakes returns all machines with the given name, except the one with the given ID. If the lookup fails,
+// Namesakes returns nil rather than an error, because the caller's command has already succeeded.
 func Namesakes(ctx context.Context, client *planeclient.Client, links []operator.Link, id, name string) (all []Namesake) {
 	if name == "" {
 		return nil
@@ -59,8 +59,7 @@ func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; use the IDs to tell them apart, or run fleet rename, or if that machine is gone: fleet delete %s", n, clean(n.ID))
 }
 
-// KnownLinks returns the links for Namesakes. It ignores errors, because its callers also work without
-// links.
+// KnownLinks returns the links to pass to Namesakes. It ignores errors, because the links are optional.
 func KnownLinks(p *operator.Plane) []operator.Link {
 	links, _ := p.Links()
 	return links

@@ -93,8 +93,8 @@ const usualExpiry = 7 * 24 * time.Hour
 
 const orderIDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
-// OrderOf returns the order that the flags of fleet order submit describe. The caller must set the
-// fields that depend on the machine, and also the ID if --id is not given.
+// OrderOf builds an order from the flags of fleet order submit. The caller must fill in the machine-specific
+// fields, and the ID if --id is not given.
 func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 	for _, name := range []string{"id", "replaces"} {
 		if v := c.String(name); c.IsSet(name) && !wire.IsOrderID(v) {
@@ -135,7 +135,7 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 			return nil, fmt.Errorf("cannot read standard input: %w", err)
 		}
 		if len(o.Input) > wire.MaxOrderInput {
-			return nil, fault.Usagef("standard input is longer than %d KiB, the limit of an order", wire.MaxOrderInput>>10)
+			return nil, fault.Usagef("standard input is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
 		}
 		if isForeignScript(req.Argv, o.Input) {
 			c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
@@ -144,7 +144,8 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 	return o, nil
 }
 
-// isForeignScript reports whether a shell would run input whose first line is not in the text format of UNIX.
+// isForeignScript reports whether argv runs input as a shell script, and the script's first line has a byte
+// order mark or a CR line ending.
 func isForeignScript(argv []string, input []byte) bool {
 	first := input[:bytes.IndexByte(input, '\n')+1]
 	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
@@ -166,7 +167,7 @@ func onOrder(ctx context.Context, c *command.Call, f func(*operator.Plane, *plan
 	return f(p, client, o)
 }
 
-// findOrder returns the order that a word names. The word is either ID or MACHINE/ID.
+// findOrder looks up an order that is given as ID or MACHINE/ID.
 func findOrder(ctx context.Context, client *planeclient.Client, word string) (wire.OrderRecord, error) {
 	var none wire.OrderRecord
 	machine, id, named := strings.Cut(word, "/")
@@ -200,8 +201,8 @@ func findOrder(ctx context.Context, client *planeclient.Client, word string) (wi
 	return all[0], nil
 }
 
-// orderMachine returns the ID of the machine that a person named. It returns an ID as it is, because
-// the plane cannot look up a machine that was deleted.
+// orderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
+// which would fail for a deleted machine.
 func orderMachine(ctx context.Context, client *planeclient.Client, word string) (string, error) {
 	if wire.IsMachineID(word) {
 		return word, nil
@@ -220,7 +221,7 @@ func orderShow(reach Reach) func(context.Context, *command.Call) error {
 				return err
 			}
 			if err := printProgram(ctx, c, reach, o); err != nil && ctx.Err() == nil {
-				c.Notef("cannot ask the machine for the program of the order: %s", err)
+				c.Notef("cannot ask the machine which program the order started: %s", err)
 			}
 			return ctx.Err()
 		})
@@ -300,13 +301,13 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		row("expires", "%s", o.ExpiresAt)
 	}
 	if o.Alone {
-		row("alone", "nothing else runs beside it")
+		row("alone", "nothing else runs at the same time")
 	}
 	row("size", "%d bytes", o.SizeBytes)
 	return flush()
 }
 
-// orderState describes the state of an order, with what it waits for or why it ended.
+// orderState describes an order's state, including what the order is waiting for or why it ended.
 func orderState(o wire.OrderRecord) string {
 	var why []string
 	switch {
@@ -323,7 +324,7 @@ func orderState(o wire.OrderRecord) string {
 	return o.State + " (" + strings.Join(why, ", ") + ")"
 }
 
-// commandLine returns a command with quotes for the shell, so that a person can type it.
+// commandLine joins argv into a shell-quoted command line.
 func commandLine(argv []wire.Exact) string {
 	words := make([]string, len(argv))
 	for i, a := range argv {

@@ -55,7 +55,7 @@ func orderOutput(ctx context.Context, c *command.Call, reach Reach, machine, id 
 				return exit, err
 			})
 			if errors.As(err, new(*command.Exit)) {
-				return nil // fleet order output succeeds even if the command failed, because the person asked only for its output
+				return nil // the order's exit code does not matter, because the person asked only for the output
 			}
 			return err
 		}

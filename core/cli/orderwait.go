@@ -38,10 +38,9 @@ An interrupt ends only this command. The order stays.`,
 		}}
 }
 
-// AwaitOrder asks the plane for the order again and again until the order has ended. If the plane
-// cannot be reached, AwaitOrder keeps trying. It gives up after the time limit. A limit of 0 means
-// that it never gives up. The parameter orders is how many orders fleet waits for at the same time.
-// If there are many, AwaitOrder asks less often.
+// AwaitOrder polls the plane until the order ends or the time limit expires. A limit of 0 means no limit.
+// AwaitOrder keeps retrying if the plane is unreachable. "orders" is the number of orders that fleet is
+// waiting for at once: the more there are, the less often each is polled.
 func AwaitOrder(ctx context.Context, client *planeclient.Client, o wire.OrderRecord, limit time.Duration, orders int) (wire.OrderRecord, error) {
 	slow := max(slowLook, time.Duration(orders)*20*time.Millisecond)
 	within := ctx
@@ -60,7 +59,7 @@ func AwaitOrder(ctx context.Context, client *planeclient.Client, o wire.OrderRec
 		case err == nil:
 			o = next
 		case ctx.Err() != nil:
-			return o, fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the order stays").WithHint("fleet order wait %s", command.Quote(orderName(o)))
+			return o, fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the order was not cancelled").WithHint("fleet order wait %s", command.Quote(orderName(o)))
 		case within.Err() != nil:
 			return o, fault.New(fault.NotYet, "not_yet", "after %v the order %s has not ended: it is %s", limit, orderName(o), orderState(o))
 		case fault.Of(err).Exit != fault.Unreachable:
@@ -70,8 +69,8 @@ func AwaitOrder(ctx context.Context, client *planeclient.Client, o wire.OrderRec
 	return o, nil
 }
 
-// OrderExit returns the exit code of the command of an order that has ended. It returns an error if
-// the command did not run, or if its exit code is not known.
+// OrderExit returns the exit code of a finished order. It returns an error if the command did not run or the
+// exit code is unknown.
 func OrderExit(o wire.OrderRecord) (int, error) {
 	if o.State == wire.OrderDone && o.Exit != nil {
 		return *o.Exit, nil
@@ -88,7 +87,7 @@ func OrderExit(o wire.OrderRecord) (int, error) {
 	return 0, f
 }
 
-// orderRemedy returns what a person can do about an order that the machine refused, or "".
+// orderRemedy returns a hint for an order that the machine refused, or "" if there is no useful hint.
 func orderRemedy(o wire.OrderRecord) string {
 	name := command.Quote(shown(o.MachineName, o.Machine))
 	switch o.Code {
@@ -96,7 +95,7 @@ func orderRemedy(o wire.OrderRecord) string {
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
-			"without SSH: run agentd id --audience on the machine, and then here: fleet host audience " + name + " VALUE"
+			"without SSH: run agentd id --audience on the machine, and then run this on your computer: fleet host audience " + name + " VALUE"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}

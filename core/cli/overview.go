@@ -33,7 +33,7 @@ exit code is 0 even without a login or a plane.`,
 		}}
 }
 
-// orGreeting returns the command line for fleet without arguments, and every other one unchanged.
+// orGreeting turns a bare "fleet" into "fleet overview --greet". It returns other command lines unchanged.
 func orGreeting(args []string) []string {
 	if len(args) == 1 {
 		return []string{args[0], "overview", "--greet"}
@@ -41,10 +41,10 @@ func orGreeting(args []string) []string {
 	return args
 }
 
-// greetWithin is how long fleet without arguments waits for the plane.
+// greetWithin is how long a bare "fleet" command waits for the plane.
 const greetWithin = 3 * time.Second
 
-// greet prints the overview. If there is none, it prints the reason and the next step.
+// greet prints the overview. If that fails, it explains why and suggests what to do next.
 func greet(ctx context.Context, c *command.Call) error {
 	within, cancel := context.WithTimeout(ctx, greetWithin)
 	defer cancel()
@@ -87,7 +87,7 @@ func overview(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// overviewOfList counts the machines of an older plane.
+// overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
 func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview}
 	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
@@ -115,7 +115,7 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 	return doc, err
 }
 
-// concerns returns at most eight rows. Each has a problem and the command that shows more.
+// concerns returns at most eight table rows. Each names a problem and a command for investigating it.
 func concerns(doc wire.Overview) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {

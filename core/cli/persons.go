@@ -127,7 +127,7 @@ func personShow(ctx context.Context, c *command.Call) error {
 	return onPerson(ctx, c, func(v wire.Person) error { return describePerson(c.Stdout, v) })
 }
 
-// onPerson fetches the person whom the argument names, and prints them as JSON or with show().
+// onPerson fetches the person named by the first argument, and prints the record as JSON or with show().
 func onPerson(ctx context.Context, c *command.Call, show func(wire.Person) error) error {
 	name, err := personNamed(c)
 	if err != nil {
@@ -208,8 +208,7 @@ func personChange(do func(*planeclient.Client, context.Context, string) (wire.Pe
 	}
 }
 
-// sayChanged prints a change to a person, and the sessions, tokens and invitations that ended
-// because of it.
+// sayChanged reports a change to a person, including any sessions, tokens and invitations that it revoked.
 func sayChanged(c *command.Call, did wire.PersonChanged) error {
 	if c.WantsJSON() {
 		return c.Print(did)
@@ -244,7 +243,7 @@ func sayChanged(c *command.Call, did wire.PersonChanged) error {
 	return nil
 }
 
-// maxKey is the largest file with a public key, in bytes.
+// maxKey is the maximum size of a public key file, in bytes.
 const maxKey = 16 << 10
 
 func personKeyAdd(ctx context.Context, c *command.Call) error {
@@ -283,12 +282,11 @@ func personKeyAdd(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// isPublicKey reports whether the text looks like a line of an authorized_keys file. The
-// plane parses the key.
+// isPublicKey reports whether the text looks like an authorized_keys line. Full parsing is left to the plane.
 func isPublicKey(text string) bool {
 	words := strings.Fields(text)
 	for i := 1; i < len(words); i++ {
-		// The encoded key starts with the length and name of its type.
+		// The key data starts with a 4-byte length, followed by the name of the key type.
 		if b, err := base64.StdEncoding.DecodeString(words[i]); err == nil && len(b) > 4 && bytes.HasPrefix(b[4:], []byte(words[i-1])) {
 			return true
 		}

@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// overLinks connects to machines over the links on this computer.
+// overLinks returns a Reach that connects to machines using the links stored on this computer.
 func overLinks() Reach {
 	s := &server{resolver: operator.SSHResolver}
 	return Reach{Find: fanout.Linked, Open: s.link}
 }
 
-// Identities returns a function that gets the identity of a linked machine from its agent. Before
-// that, the function checks with the three-way match that this is the right machine.
+// Identities returns a function that asks a linked machine's agent for its identity. The function first
+// verifies the machine with the three-way match.
 func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
 	reach := overLinks()
 	return func(ctx context.Context, c *command.Call, m fanout.Machine) (id *wire.Identity, err error) {
@@ -36,10 +36,10 @@ func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (
 	}
 }
 
-// server is the fleet-host that all targets of a command share.
+// server is a reference-counted handle to fleet-host, shared by all of a command's targets.
 type server struct {
 	resolver func(getenv func(string) string) sshconfig.Resolver
-	own      Behalf // in fleet-host: the client for which it runs the command; in all other processes: nil
+	own      Behalf // set only when fleet-host itself runs the command for a client
 
 	mu    sync.Mutex
 	host  *mux.Server
@@ -51,7 +51,7 @@ type Host interface {
 	Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error)
 }
 
-// take returns the server, and opens it at the first call.
+// take acquires a reference to fleet-host, and connects to it on first use.
 func (s *server) take(ctx context.Context, c *command.Call) (Host, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,8 +72,7 @@ func (s *server) take(ctx context.Context, c *command.Call) (Host, error) {
 	return s.host, nil
 }
 
-// leave is called when the connection to a target is closed. After the last target, it closes the
-// server.
+// leave releases a reference acquired by take. Releasing the last one closes the connection to fleet-host.
 func (s *server) leave() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +124,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 			Updates: c.String("updates"), Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
 }
 
-// sayConfigured prints with -v where the SSH configuration comes from, and which settings fleet
-// ignores.
+// sayConfigured prints where the SSH configuration comes from and which settings fleet ignores, if -v is set.
 func sayConfigured(c *command.Call, route *sshconfig.Chain) {
 	if !c.Bool("verbose") {
 		return
@@ -149,8 +147,8 @@ type linked struct {
 	stderr   *command.Text
 
 	mu     sync.Mutex
-	ahead  net.Conn // a stream that was opened to get a token, and is not used yet
-	dialed bool     // Dial was called before; all further calls open a new stream, because a spare stream can be broken
+	ahead  net.Conn // an unused stream that Token opened, kept for the next Dial
+	dialed bool     // set by the first Dial; later calls request a fresh stream, because a spare one may be broken
 	warned bool
 }
 
@@ -213,7 +211,7 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return secret.Of(a.Token), nil
 }
 
-// Carry lets fleet-host run one attempt of a copy, because it has the connection to the machine.
+// Carry delegates one copy attempt to fleet-host, which owns the connection to the machine.
 func (t *linked) Carry(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error) {
 	h := t.hello
 	h.Op = mux.OpCopy

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// answerWait is how long fleet waits by default until a machine answers a request (R16).
+// answerWait is the default timeout for a machine to answer a request (R16).
 const answerWait = 5 * time.Minute
 
-// requireAnswers returns an error if the machine would never answer this kind of request. An old
-// plane does not report which kinds an agent supports, so it causes the same error.
+// requireAnswers returns an error if the machine's agent does not support this kind of request. It returns the
+// same error if the plane is too old to report what the agent supports.
 func requireAnswers(ctx context.Context, p *planeclient.Client, id, kind string) error {
 	m, err := p.Machine(ctx, id)
 	if err != nil || m.Presence == wire.Never || slices.Contains(m.Agent.Answers, kind) {
@@ -27,7 +27,7 @@ func requireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 		WithHint("fleet update %s", command.Quote(name))
 }
 
-// whenAnswered says when a machine answers an open request.
+// whenAnswered describes when the machine can be expected to answer a pending request.
 func whenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
@@ -38,7 +38,7 @@ func whenAnswered(m wire.Machine) string {
 	return "the machine answers after its next check"
 }
 
-// awaitAnswer is like await, for a machine with an open request. --timeout limits the wait.
+// awaitAnswer waits until the machine answers a pending request or --timeout expires.
 func awaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, answered func(wire.Machine) bool, fetch func(context.Context) (wire.Machine, error)) error {
 	if m.Lifecycle.State != wire.LifecycleRunning {
 		o.Notef("waiting: %s", whenAnswered(m))

@@ -19,8 +19,8 @@ import (
 
 // reverseSpec is one argument of fleet forward --reverse.
 //
-// The invariant: only the command line decides where a connection leads on this computer. The machine
-// can only say that a connection waits.
+// Invariant: only the command line determines which local address fleet connects to. The machine can only
+// announce that a new connection is waiting.
 type reverseSpec struct {
 	listen string // on the machine: a loopback address with a port, or the path of a socket
 	target string // on this computer: a port, or the absolute path of a socket
@@ -48,7 +48,7 @@ func parseReverse(word string) (reverseSpec, error) {
 		s.listen = "127.0.0.1:" + s.listen
 	}
 	if _, err := place.Loopback(s.listen); err != nil {
-		return bad("the machine listens only on a loopback port or a socket, and TARGET has no host")
+		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
 	}
 	return s, nil
 }
@@ -95,7 +95,7 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 		})
 	}
 	f.wg.Go(func() { end(l.Serve(ctx, func(text string) { f.trouble(errors.New(text)) }, arrived)) })
-	at, _ := netip.ParseAddrPort(l.Address) // a socket has the port 0
+	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
 	return f.call.Show(doc, nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)

@@ -18,9 +18,8 @@ import (
 // rotateWait is the default of --timeout.
 const rotateWait = 5 * time.Minute
 
-// askAtOnce limits how many requests to rotate fleet sends at the same time. The plane stores
-// requests that arrive together with one write. --wait can wait for more machines than this,
-// because one request returns the state of all of them.
+// askAtOnce limits the number of concurrent rotation requests. The plane batches concurrent requests into one
+// write. The limit does not apply to --wait, which polls all machines with a single request.
 const askAtOnce = 128
 
 func rotateCommand() *command.Command {
@@ -76,10 +75,10 @@ rotate.`,
 		}}
 }
 
-// rotation is the state of one fleet rotate.
+// rotation holds the state of a running fleet rotate command.
 type rotation struct {
 	plane *planeclient.Client
-	ask   chan struct{} // one element for each request that the plane has not answered yet; see askAtOnce
+	ask   chan struct{} // semaphore that limits concurrent requests to askAtOnce
 	fetch func(context.Context, string) (wire.Machine, error)
 }
 
@@ -119,8 +118,8 @@ func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 	return out, notRotated(m, limit)
 }
 
-// waits reports whether a request to rotate is still open. asked is the time when the request was
-// stored. After a rotation, the machine record has no request, or a later one.
+// waits reports whether the rotation request made at the given time is still pending. Once the machine has
+// rotated, its record holds either no request or a newer one.
 func waits(m wire.Machine, asked *wire.Time) bool {
 	return m.Requests.Rotate != nil && m.Requests.Rotate.Equal(asked.Time)
 }
@@ -173,15 +172,14 @@ func hindered(m wire.Machine) *wire.Blocker {
 	return &m.Readiness.Blockers[i]
 }
 
-// behind reports whether somebody used an outdated credential of the machine after its last check.
+// behind reports whether one of the machine's outdated credentials has been used since the last check.
 func behind(m wire.Machine) bool {
 	at := m.Credential.BehindAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }
 
-// barred reports whether somebody used the machine's old bearer token after its last check,
-// although the machine has a certificate now. Either the machine lost its key, or somebody else has
-// the token.
+// barred reports whether the machine's old bearer token has been used since the last check, even though the
+// machine now has a certificate. Either the machine lost its key, or somebody else has the token.
 func barred(m wire.Machine) bool {
 	at := m.Credential.BarredAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))

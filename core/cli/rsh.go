@@ -53,13 +53,13 @@ The link of the machine decides how fleet connects. fleet therefore ignores the 
 			if err != nil {
 				return err
 			}
-			if word != m.Name && word != m.ID { // rsync --delete for a deleted web1 must not reach web10
+			if word != m.Name && word != m.ID { // no prefix matching: if web1 is gone, rsync --delete must not run on web10 instead
 				return fault.New(fault.NotFound, wire.CodeNotFound, "no machine has the exact name %q", word).WithHint("did you mean %s?", m.Label())
 			}
 			for _, user := range users {
 				if m.Link != nil && user != m.Link.Account {
 					return fault.Usagef("%s runs as the account %q, not %q", m.Label(), m.Link.Account, user).
-						WithHint("omit the user; each account is a machine of its own")
+						WithHint("omit the user; fleet treats each account as a separate machine")
 				}
 			}
 			return opened(ctx, fanout.Alone(c, m), reach, func(o *fanout.One, t Target, a *agentclient.Client) error {
@@ -72,7 +72,8 @@ The link of the machine decides how fleet connects. fleet therefore ignores the 
 		}}
 }
 
-// rshRequest returns the session that the command line asks for, and the users that its flags name.
+// rshRequest builds the session request from the command line. It also returns the user names given with -l or
+// -o User.
 func rshRequest(c *command.Call) (req wire.SessionRequest, users []string) {
 	req = wire.SessionRequest{Shell: len(c.Rest) == 0, Stdin: !c.Bool("n"), Workspace: c.String("w"), Env: map[string]string{}}
 	if !req.Shell { // agents of every version set SHELL to the account's shell

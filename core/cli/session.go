@@ -32,7 +32,7 @@ func onPlane(c *command.Call, f func(*planeclient.Client) error) error {
 	return f(client)
 }
 
-// versionDoc is fleet.version/v1.
+// versionDoc is the JSON document with the schema fleet.version/v1.
 type versionDoc struct {
 	Schema  string `json:"schema"`
 	Version string `json:"version"`
@@ -102,7 +102,7 @@ func logoutCommand() *command.Command {
 			var f *fault.Error
 			if errors.As(told, &f) && f.Exit == fault.Unreachable {
 				return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", told).
-					WithHint("the session ends at the plane within 12 hours")
+					WithHint("the login session expires at the plane within 12 hours")
 			}
 			return nil
 		}}

@@ -47,7 +47,7 @@ document. --jsonl prints the sessions of a machine, one per line, and then its r
 		}}
 }
 
-// watchEvery is how often --watch updates.
+// watchEvery is the refresh interval for --watch.
 const watchEvery = 2 * time.Second
 
 func sessions(ctx context.Context, o *fanout.One, t Target, a *agentclient.Client) (fanout.Outcome, error) {
@@ -129,19 +129,18 @@ func sessionWords(s wire.Session) []string {
 	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
 }
 
-// changes returns a function that prints each session that changed. A longer running time alone
-// does not count as a change.
+// changes returns a function that prints each session that has changed. The comparison ignores the uptime.
 func changes(c *command.Call) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
 		before := shown
 		shown = make(map[string]string, len(list.Sessions))
 		for _, s := range list.Sessions {
-			if c.Bool("running") && sessionEnded(s) && before[s.ID] == "" { // the end of a listed session is still printed
+			if c.Bool("running") && sessionEnded(s) && before[s.ID] == "" { // skip ended sessions, unless they were printed while running
 				continue
 			}
 			still := s
-			still.UptimeS, still.Exit = 0, nil // the address of Exit differs in each list
+			still.UptimeS, still.Exit = 0, nil // Exit is a pointer, so compare its value separately
 			now := fmt.Sprintf("%+v %+v", still, s.Exit)
 			shown[s.ID] = now
 			if before[s.ID] == now {

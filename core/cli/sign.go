@@ -20,11 +20,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// signing makes a client sign changes of rights with the SSH key of the login. fleet-host
-// makes the signatures.
+// signing configures the client to sign permission changes with the SSH key that the person logged in with.
+// fleet-host creates the signatures.
 func signing(c *command.Call, p *operator.Plane, client *planeclient.Client) {
 	if c.String("token-file") != "" {
-		return // the automation token can belong to another person than the stored login
+		return // the token's owner may not be the person who is logged in
 	}
 	client.SignWith(func(ctx context.Context, nonce string, change wire.Change, touch bool) (string, error) {
 		args := []string{"sign-change", "--json", "--plane", p.URL()}

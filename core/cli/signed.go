@@ -79,8 +79,8 @@ func rotateSigned(ctx context.Context, c *command.Call, kind string) error {
 	return rotateMaterial(ctx, c, client, s)
 }
 
-// checkTo checks --to, --also and --key before fleet connects. It returns the URL as wire.PlaneURL
-// writes it. The root certificate is read later.
+// checkTo validates --to, --also and --key before fleet connects. For a URL rotation, it returns the new URL,
+// normalized by wire.PlaneURL. A new root certificate is not read until later.
 func checkTo(c *command.Call, kind string) (url string, err error) {
 	if _, err := also(c); err != nil {
 		return "", err
@@ -138,7 +138,7 @@ func (s *signedMover) begin(ctx context.Context, now func() (wire.MaterialRotati
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", thing(s.what)).
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", word(s.what))
 		}
-		if s.what == wire.MaterialURL { // the person named the URL, so a later --resume can use it
+		if s.what == wire.MaterialURL { // the person typed this URL, so remember it for a later --resume
 			return true, s.known.KeepURLs(ctx, s.to)
 		}
 		return true, nil
@@ -149,8 +149,8 @@ func (s *signedMover) begin(ctx context.Context, now func() (wire.MaterialRotati
 	if err := s.sign(ctx, r, s.to, req); err != nil || s.what != wire.MaterialTrust {
 		return false, err
 	}
-	// During the rotation, the certificate of the plane can come from the old or the new root. From now
-	// on, fleet therefore accepts both.
+	// During the rotation, either the old or the new root may have issued the plane's certificate, so fleet
+	// trusts both from now on.
 	return false, s.known.AddRoots(ctx, s.to)
 }
 
@@ -176,14 +176,14 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 	return planeclient.OneRoot(b)
 }
 
-// abort signs the old value again if some machines possibly have the new one already.
+// abort signs the old value again if some machines may already have switched to the new one.
 func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) error {
 	r, err := now()
 	if err != nil || r.State != wire.RotationRunning || r.Back || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
-		return err // in these states, an abort needs no signature, or the plane refuses it and says why
+		return err // either no signature is needed, or the plane will refuse the abort and explain why
 	}
-	// The old value comes from the plane. A plane that was taken over could name another host or
-	// another root, so fleet signs only what it already uses itself.
+	// The plane reports the old value, and a compromised plane could substitute a different host or root.
+	// fleet therefore signs only a value that it already trusts.
 	if s.what == wire.MaterialURL {
 		if r.FromValue != s.known.URL() {
 			return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: the plane reports %s as its previous URL, but fleet uses %s", clean(r.FromValue), s.known.URL()).
@@ -198,9 +198,9 @@ func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotati
 	return s.sign(ctx, r, root, req)
 }
 
-// seen implements mover. During the first step of a URL rotation, the plane waits for a connection
-// to its new URL, so seen connects there. At the end of the rotation, seen saves the new URL. It uses
-// only a URL that the person has named or signed, because a connection sends the login session there.
+// seen implements mover. In the first step of a URL rotation, it connects to the new URL, because the plane
+// waits for that connection. When the rotation is done, it saves the new URL. It uses only a URL that the
+// person has typed or signed, because connecting reveals the login session's token.
 func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	if s.what != wire.MaterialURL {
 		return
@@ -212,7 +212,7 @@ func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 			return
 		}
 		if err := s.known.Follow(ctx, operator.DirsOf(s.call.Getenv), r.Value); err != nil {
-			s.call.Notef("the plane is now at %s; log in there: %s", r.Value, err)
+			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return
 		}
 		s.call.Notef("fleet now uses the plane at %s", r.Value)
@@ -230,7 +230,7 @@ func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	}
 }
 
-// named reports whether the person has named or signed this URL as the new one.
+// named reports whether the person has typed or signed url as the plane's new URL.
 func (s *signedMover) named(url string) bool {
 	if s.to != "" {
 		return url == s.to
@@ -253,8 +253,7 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 	return err
 }
 
-// same reports whether a and b are the same URL. For root certificates, it reports whether the list
-// a contains b.
+// same reports whether the URLs a and b are equal or, for root certificates, whether bundle a contains root b.
 func same(kind, a, b string) bool {
 	if kind == wire.MaterialTrust {
 		return planeclient.HasRoot(a, b)

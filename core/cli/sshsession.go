@@ -28,8 +28,8 @@ func sshOptions(t Target) sshconfig.Session {
 	return sshconfig.Session{Env: map[string]string{}}
 }
 
-// sessionEnv returns a new map with the variables of the SSH configuration and those of the command
-// line, which take precedence.
+// sessionEnv merges the variables from the SSH configuration and the command line into a new map. The command
+// line takes precedence.
 func sessionEnv(t Target, given map[string]string) map[string]string {
 	env := sshOptions(t).Env
 	maps.Copy(env, given)
@@ -47,7 +47,8 @@ func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient
 	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
 		return func() {}, nil
 	}
-	// A dead socket, as in an old tmux window, must not replace the ssh-agent of another attached person.
+	// Test the socket first. A stale one, as in an old tmux window, must not replace the working ssh-agent
+	// that somebody else has forwarded to this session.
 	probe, err := net.DialTimeout("unix", c.File(options.Agent), time.Second)
 	switch {
 	case err != nil && asked:

@@ -16,17 +16,17 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file creates the statements that a person signs about the URL or the root of a plane.
+// This file creates the signed statements that announce a plane's new URL or root certificate.
 //
-// Invariant: a plane that was taken over gets no signature that harms another plane, or this plane
-// after it was restored. The plane reports two parts of a statement: its version, and the URLs of the
-// machines that accept it. fleet therefore checks both before it signs.
+// Invariant: a compromised plane cannot obtain a signature that would harm another plane, or that would harm
+// this plane after its recovery. The plane supplies two parts of a statement: the version, and the plane URLs
+// that the statement applies to. fleet therefore checks both before signing.
 
 func alsoFlag() ufcli.Flag {
 	return &ufcli.StringSliceFlag{Name: "also", Usage: "another `URL` of this plane that fleet does not know yet; can be repeated"}
 }
 
-// also returns the URLs in --also, in their normal form.
+// also returns the normalized URLs from the --also flags.
 func also(c *command.Call) (urls []string, err error) {
 	for _, text := range c.StringSlice("also") {
 		u, err := wire.PlaneURL(text)
@@ -38,7 +38,7 @@ func also(c *command.Call) (urls []string, err error) {
 	return urls, nil
 }
 
-// sign creates a statement and lets fleet-host sign it.
+// sign creates a statement and has fleet-host sign it.
 func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
 	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.what, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
@@ -74,13 +74,13 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	return s.known.KeepURLs(ctx, st.URL, st.Planes...)
 }
 
-// checkReported checks the parts of a statement that the plane reported.
+// checkReported validates the two statement fields that the plane supplied: the version and the URLs.
 func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 	if !slices.Contains(st.Planes, s.known.URL()) {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.known.URL())
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
-		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but fleet now signs at most version %d", st.Version, most).
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but the highest version that fleet can sign at this time is %d", st.Version, most).
 			WithHint("check the clock of this computer, and try again in a minute; if the plane still asks for such a version, it may have been taken over")
 	}
 	known, err := s.known.URLs()

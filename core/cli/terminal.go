@@ -18,10 +18,9 @@ import (
 
 var errTerminal = errors.New("cannot use the terminal")
 
-// terminal prepares the person's terminal for a session. It sets the terminal to raw mode when the
-// session is connected, and reports changes of the terminal's size to the session. It reads the
-// input through the type escape, so that the person can detach from the session. restore() returns
-// the terminal to its earlier state.
+// terminal prepares the person's terminal for a session. It switches to raw mode once the session is
+// connected, and forwards window size changes. It also watches the input for the detach sequence (see escape).
+// restore() returns the terminal to its previous state.
 func terminal(c *command.Call, at *agentclient.Attachment, cancel context.CancelCauseFunc) (restore func(), err error) {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
 	size := func() (s agentclient.Size) {
@@ -35,7 +34,7 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
 	c.AtAbort(func() { term.Restore(fd, state) })
-	at.Terminal = true // the output can reach the terminal through a pipe, as with tee
+	at.Terminal = true // even piped output may end up on the terminal, for example through tee
 	if c.Typing != nil {
 		c.Typing()
 	}
@@ -77,10 +76,9 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 	}, nil
 }
 
-// escape reads the input of a terminal. As in ssh(1), the person detaches from the session by
-// typing Enter, a tilde and a dot. After Enter, two tildes send one tilde to the command. Ctrl-C
-// goes to the command. But while the connection to the machine is lost, Ctrl-C detaches from the
-// session.
+// escape filters terminal input. As in ssh(1), typing Enter, a tilde and a dot detaches from the session, and
+// two tildes after Enter send a single tilde. Ctrl-C normally goes to the command, but detaches if the
+// connection to the machine is down.
 type escape struct {
 	r     io.Reader
 	fresh bool        // the next character is the first one of a line
@@ -91,7 +89,7 @@ type escape struct {
 
 const ctrlC = 3
 
-// A terminal sends these reports by itself, so they do not count as typed characters.
+// The terminal sends these sequences when it gains or loses focus. They are not treated as keystrokes.
 const focusIn, focusOut = "\x1b[I", "\x1b[O"
 
 func (e *escape) Read(p []byte) (int, error) {

@@ -8,18 +8,18 @@ import (
 	"sync"
 )
 
-// modeTracker passes the output of a session to a terminal, and tracks the modes that the output changes.
-// If the person leaves a full-screen program, fleet can then give the shell a usable terminal.
+// modeTracker copies a session's output to the terminal, and records which terminal modes the output changes.
+// fleet can then restore those modes if the person detaches from a full-screen program.
 type modeTracker struct {
 	w io.Writer
 
 	mu       sync.Mutex
-	sequence []byte   // the beginning of an escape sequence
+	sequence []byte   // the incomplete escape sequence that is being parsed
 	changed  []string // the screenModes that differ from their defaults
 }
 
-// screenModes are private modes of "XTerm Control Sequences": cursor keys, the cursor, alternate
-// screens, mouse reports, other reports and bracketed paste. Only cursorMode is on by default.
+// screenModes lists the tracked private modes (see "XTerm Control Sequences"): cursor keys, cursor visibility,
+// alternate screens, mouse and other reporting, and bracketed paste. Only cursorMode is on by default.
 var screenModes = []string{"1", cursorMode, "47", "1047", "1049", "9", "1000", "1002", "1003", "1005", "1006", "1015", "1016", "1004", "2031", "2048", "2004"}
 
 const (
@@ -29,7 +29,7 @@ const (
 )
 
 func (s *modeTracker) Write(p []byte) (int, error) {
-	n, err := s.w.Write(p) // first, so that the echo of a key does not wait
+	n, err := s.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.sequence) > 0 || bytes.IndexByte(p[:n], modePrefix[0]) >= 0 {
@@ -61,7 +61,7 @@ func (s *modeTracker) track(b byte) {
 	s.sequence = s.sequence[:0]
 }
 
-// defaultOfMode returns the last byte of the sequence that restores the default of a mode.
+// defaultOfMode returns 'h' (set) if the mode is on by default, and 'l' (reset) otherwise.
 func defaultOfMode(mode string) byte {
 	if mode == cursorMode {
 		return 'h'

@@ -80,7 +80,7 @@ func known(ctx context.Context, p *planeclient.Client, name string) bool {
 	return err == nil
 }
 
-// pointInTime parses a time, or a duration before now. "" is the zero time.
+// pointInTime parses a timestamp, or a duration such as "2d" (two days ago). For "", it returns the zero time.
 func pointInTime(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -99,12 +99,12 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", clean(text))
 }
 
-// suspicious limits the age of a key at the time of a lock. fleet warns about a younger key,
-// because a thief has possibly added it.
+// fleet warns about keys that were added within this period before a person was locked, because a thief may
+// have added them.
 const suspicious = 24 * time.Hour
 
-// showKeysLeft lists the keys that a person has after an unlock. It names those that were added
-// shortly before the lock, with the commands that remove them.
+// showKeysLeft lists the keys that remain after an unlock. For each key that was added shortly before the
+// lock, it also prints the command to remove that key.
 func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {

@@ -65,9 +65,8 @@ var waitTests = map[string]func(wire.Machine) bool{
 	},
 }
 
-// fleet asks the plane for the second time after firstLook. The interval then grows up to slowLook.
-// It does not stay short, because the state of a machine changes only with its checks, which are
-// less frequent.
+// The polling interval starts at firstLook and grows to slowLook. Polling faster would not help, because a
+// machine's state changes only when it checks in.
 const (
 	firstLook = 200 * time.Millisecond
 	slowLook  = 5 * time.Second
@@ -92,9 +91,9 @@ func waitFor(ctx context.Context, o *fanout.One, test func(wire.Machine) bool, f
 // maxAsking limits the number of concurrent probe requests from fleet wait.
 const maxAsking = 16
 
-// probeIfBlocked wraps fetch for one machine. When the wrapper first finds the
-// machine blocked, it asks the machine to run its probes. It ignores a refusal, because fleet wait
-// needs only read access, and a blocked machine also probes by itself.
+// probeIfBlocked wraps fetch() for one machine. The first time that the machine is found blocked, the wrapper
+// asks it to rerun its probes. If the plane refuses this request, the error is ignored: fleet wait must work
+// with read-only access, and a blocked machine reruns its probes anyway.
 func probeIfBlocked(p *planeclient.Client, fetch func(context.Context, string) (wire.Machine, error), asking chan struct{}) func(context.Context, string) (wire.Machine, error) {
 	asked := false
 	return func(ctx context.Context, id string) (wire.Machine, error) {
@@ -135,14 +134,14 @@ func newRows(p *planeclient.Client, selector string, machines []fanout.Machine) 
 	return r
 }
 
-// fetch returns the machines by their IDs.
+// fetch returns the selected machines, keyed by ID.
 func (r *rows) fetch(ctx context.Context) (map[string]wire.Machine, error) {
 	by, err := r.plane.Resolve(ctx, r.ids)
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
 		return by, err
 	}
-	// An older plane can only send a list. The request contains only the label selector. The other
-	// selectors depend on the state of a machine, which changes while fleet waits.
+	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
+	// other selectors depend on machine state, which changes while fleet waits.
 	list, err := r.plane.Machines(ctx, wire.MachineFilter{Selector: r.selector})
 	by = make(map[string]wire.Machine, len(list.Machines))
 	for _, m := range list.Machines {
@@ -173,8 +172,8 @@ func (r *rows) row(ctx context.Context, id string) (wire.Machine, error) {
 	return r.plane.Machine(ctx, id) // the machine is not in the list any more, because it was deleted or its labels have changed
 }
 
-// await fetches the machine again and again until test() returns true for it. It continues while
-// the plane does not answer. If limit is 0, it waits forever.
+// await polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
+// If limit is 0, it waits forever.
 func await(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, want string, limit time.Duration, fetch func(context.Context) (wire.Machine, error)) (wire.Machine, error) {
 	within := ctx
 	if limit > 0 {

@@ -51,5 +51,5 @@ func runWeb(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// maxQR is the length of the longest link that gets a QR code. The encoder panics if a text does not fit.
+// maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.
 const maxQR = 500

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// maxScript is the largest script, in bytes.
+// maxScript is the maximum size of a prepare or cleanup script, in bytes.
 const maxScript = 1 << 20
 
 func workspaceCommand(reach Reach) *command.Command {
@@ -115,7 +115,8 @@ func envOf(c *command.Call) (map[string]string, error) {
 	return env, nil
 }
 
-// notUTF8 ends the warning about a script or a variable. Requests for workspaces carry only UTF-8.
+// notUTF8 is the shared ending of the warnings about invalid UTF-8 in a script or a variable. Workspace
+// requests can carry only UTF-8.
 const notUTF8 = "is not UTF-8 text, so the machine gets U+FFFD for each invalid byte; save the file as UTF-8"
 
 func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
@@ -148,7 +149,7 @@ func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
 	return req, err
 }
 
-// script returns the script in the file that a flag names.
+// script reads a script from the file named by the given flag.
 func script(c *command.Call, flag string) (string, error) {
 	name := c.String(flag)
 	if name == "" {
@@ -183,8 +184,8 @@ func script(c *command.Call, flag string) (string, error) {
 	return text, nil
 }
 
-// workspaceRepos parses words of the form URL[#BRANCH]. The first repository is checked out in the
-// workspace itself, and every other one in a directory with its name.
+// workspaceRepos parses URL[#BRANCH] arguments. The first repository is checked out in the workspace itself.
+// Each additional repository goes into a subdirectory named after it.
 func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error) {
 	if branch != "" && len(words) == 0 {
 		return nil, fault.Usagef("--branch needs --repo")
