@@ -123,13 +123,15 @@ func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
 	if err := wire.CheckWorkspaceName(c.Arg(1)); err != nil {
 		return nil, fault.Usagef("%s", err)
 	}
-	for _, flag := range []string{"root", "shell", "prepare", "cleanup", "env-file"} {
+	for _, flag := range []string{"root", "shell", "prepare", "cleanup"} {
 		if c.IsSet(flag) && c.String(flag) == "" {
 			return nil, fault.Usagef("--%s is empty", flag)
 		}
 	}
-	if slices.Contains(c.StringSlice("bind"), "") {
-		return nil, fault.Usagef("--bind is empty")
+	for _, flag := range []string{"bind", "env-file"} {
+		if slices.Contains(c.StringSlice(flag), "") {
+			return nil, fault.Usagef("--%s is empty", flag)
+		}
 	}
 	if c.String("prepare") == "-" && slices.Contains(c.StringSlice("env-file"), "-") {
 		return nil, fault.Usagef("--prepare - and --env-file - cannot both read standard input")

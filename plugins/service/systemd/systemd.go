@@ -237,7 +237,7 @@ func parseStatus(out string) sdk.Status {
 			p[k] = v
 		}
 	}
-	st := sdk.Status{State: sdk.StateUnknown, Detail: strings.Trim(p["ActiveState"]+" ("+p["SubState"]+")", " ()")}
+	st := sdk.Status{State: sdk.StateUnknown, Detail: strings.TrimSuffix(p["ActiveState"]+" ("+p["SubState"]+")", " ()")}
 	if pid, err := strconv.ParseInt(p["MainPID"], 10, 32); err == nil && pid > 0 {
 		st.PID = int(pid)
 	}
