@@ -67,8 +67,8 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 	}
 	defer c.Close()
 	if err := c.Reach(ctx); err != nil {
-		// The checks still work, because they do not use this certificate yet. The new error
-		// therefore does not wrap err: a plane.ClockError would cause the blocker clock_skew.
+		// Do not wrap err: a plane.ClockError would cause the blocker clock_skew. That would be wrong,
+		// because checks do not use this certificate yet and still work.
 		err = fmt.Errorf("cannot use the client certificate at %s: %s", at, err)
 		l.setProblem(err.Error())
 		return false, err

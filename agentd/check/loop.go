@@ -277,8 +277,8 @@ func (l *Loop) await(ctx context.Context) bool {
 			if l.MutualTLS != nil {
 				l.MutualTLS.close()
 			}
-			// A clock step must not count as the minute between two `revoked` answers, so forget
-			// the first answer.
+			// The agent believes `revoked` only after two such answers a minute apart. A clock step could
+			// make that minute seem to have passed, so forget the first answer.
 			l.due, l.started, l.revokedAt = l.Now(), time.Time{}, time.Time{}
 			l.mu.Lock()
 			l.clockSet = true

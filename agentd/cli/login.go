@@ -29,7 +29,7 @@ which you run this command. fleet runs it once on each SSH connection.`,
 				return err
 			}
 			l := login.Read(ctx, acct.Home, login.Initial(c.Int("process")))
-			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the agent knows only the shell at the time of its start
+			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
 			if c.Bool("keep") {
 				return login.Keep(d.Data, l)
 			}

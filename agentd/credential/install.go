@@ -70,7 +70,7 @@ func checkPlane(p wire.CredentialPlane) error {
 		return errors.New("the plane's URL is not https://HOST[:PORT]")
 	}
 	if p.URLVersion < 0 || p.TrustVersion < 0 {
-		return errors.New("the version of the plane's URL or roots is negative")
+		return errors.New("the URL version and the trust roots version must not be negative")
 	}
 	if p.RootsPEM != "system" && !x509.NewCertPool().AppendCertsFromPEM([]byte(p.RootsPEM)) {
 		return errors.New("the plane's roots contain no certificate")

@@ -34,7 +34,7 @@ func Local(a account.Account, getenv func(string) string) place.Facts {
 	return f
 }
 
-// ioregTimeout is long, because place.Resolve fails without the UUID that ioreg prints.
+// ioregTimeout is long, because a timeout is fatal: place.Resolve needs the UUID that ioreg prints.
 const ioregTimeout = 30 * time.Second
 
 // machineID returns the operating system's machine ID for place.Facts. It determines the ID only

@@ -20,7 +20,7 @@
 //     n+1. It has already fsynced secret n+1 next to secret n. The row accepts n
 //     before the request and both afterwards. So it does not matter whether the
 //     request or the answer arrives. Repeating the request changes nothing.
-//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n with the standing
+//   - use(n+1) makes n+1 the current generation. From then on, the row refuses n, and Judge returns
 //     Behind. The machine has n+1 on its disk, because it has just presented it, and keeps it at least
 //     until n+2 has been accepted. So it does not matter whether the answer arrives.
 //   - use(n) while n+1 is staged changes nothing. The row accepts n until n+1 has been used. The

@@ -419,8 +419,8 @@ func errno(err error) syscall.Errno {
 
 // unwritten returns the result of a command whose output cannot be written. If the reader of the
 // output has closed its pipe, as head(1) does, unwritten returns the exit code that a local command
-// would have if SIGPIPE killed it. For other problems, it returns an error if fleet-front can continue
-// the command, because fleet-front then reports the problem.
+// would have if SIGPIPE killed it. After any other failure, fleet-front continues the command if it can.
+// unwritten then returns the error, for fleet-front to report.
 func (a *attempt) unwritten() (exit int, err error) {
 	exec := a.isExec()
 	if a.failed == syscall.EPIPE && (exec || a.at > 0) {

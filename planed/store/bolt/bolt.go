@@ -152,7 +152,7 @@ func Open(path string, opts Options) (*Store, error) {
 		}
 	}
 	db, err := openFile(path, false)
-	if opts.Offline && errors.Is(err, syscall.EROFS) { // after a disk error, the data must still be saved
+	if opts.Offline && errors.Is(err, syscall.EROFS) { // a backup must work on a disk that has turned read-only
 		db, err = openFile(path, true)
 	}
 	if err != nil {

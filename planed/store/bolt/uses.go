@@ -15,9 +15,8 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// uses tracks who still uses the retiring version of one kind of material. Like the times of the last checks,
-// the counts are in pages that are flushed every few seconds, so counting a use writes nothing to the file. A
-// page is created when it is first needed.
+// The type uses tracks which clients still present the retiring version of one kind of material. Counting
+// only updates a page in memory. The pages are created on demand and flushed every few seconds.
 type uses struct {
 	// prefix is the prefix of the keys in the bucket. It is empty for the gate token, whose keys predate the
 	// other materials.

@@ -55,9 +55,8 @@ func (s *Store) replaceSessions(t *tx, drop []secret.Digest, add secret.Digest, 
 	return t.put(bucketSession, []byte(add.Hex()), mustJSON(rec))
 }
 
-// loginEnded reports whether a link or browser session comes from a login session that has ended.
-// An older planed did not store where a session comes from. For such a session, loginEnded returns
-// false.
+// loginEnded reports whether the login session that created r has ended. r is a sign-in link or a browser
+// session. Records from an older planed do not name their login session, so the result is false for them.
 func loginEnded(t *bbolt.Tx, r sessionRecord) (bool, error) {
 	if r.Login == "" {
 		return false, nil
