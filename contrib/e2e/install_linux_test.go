@@ -277,7 +277,7 @@ func TestInstallOnManyHosts(t *testing.T) {
 	c.Run()
 	tty.Close()
 	w.screen(&screen, "2 ok, 1 failed")
-	if out := screen.String(); strings.Contains(out, "{") || !strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b)\r\n") {
+	if out := screen.String(); strings.Contains(out, "{") || !strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b); keeps the labels rack") {
 		t.Errorf("want text without JSON, got %s", out)
 	}
 	if n := len(w.machines()); n != 2 {
