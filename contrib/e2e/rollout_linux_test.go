@@ -84,7 +84,7 @@ func (w *world) checkTrustByName(h *lab.Host) { // R2
 	}
 	w.screen(&a.screen, "pinned: ")
 	w.must("fleet", "test", "web1")
-	w.shell("fleet install web2 | cut -d' ' -f3", "web2\n")
+	w.shell("fleet install "+w.show("web2").ID+" | cut -d' ' -f3", "web2\n")
 	w.shell(`for host in web1 ssh://web1 'web1 -p 2'; do fleet ssh-config $host | sed -n 's/^hostname //p'; done`, h.Addr()+"\nweb1\nweb1\n")
 	// This ssh has a host web2, and settings for all hosts.
 	w.shell(`mkdir wrapped; printf 'Host web2\n HostName 127.0.0.9\nHost *\n HostName %%h.invalid\n ControlPath /tmp/%%C\n' >wrapped/config

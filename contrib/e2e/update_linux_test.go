@@ -205,6 +205,7 @@ func (w *world) muteArtifact(name string) signedBuild {
 	script := `#!/bin/sh
 own=$(dirname "$0")
 [ -x "$own/real" ] || cp "$own/../../current/agentd" "$own/real"
+[ "$1" != proxy ] || exec "$own/real" "$@" # or the install would notice the dead proxy and turn it off
 HTTPS_PROXY=http://127.0.0.1:9 exec "$own/real" "$@"
 `
 	if err := os.WriteFile(mute, []byte(script), 0o755); err != nil {

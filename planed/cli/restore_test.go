@@ -235,7 +235,7 @@ func refusals(t *testing.T, p *plane, backup, log string) {
 		says string
 	}{
 		"without both flags":  {[]string{backup}, fault.Usage, "--accept-lost-deletions"},
-		"with both flags":     {[]string{backup, "--replay-audit", log, "--accept-lost-deletions"}, fault.Usage, "not both"},
+		"with both flags":     {[]string{backup, "--replay-audit", log, "--accept-lost-deletions"}, fault.Usage, "use either"},
 		"altered":             {[]string{altered, "--accept-lost-deletions"}, fault.Refused, "checksum"},
 		"no backup":           {[]string{log, "--accept-lost-deletions"}, fault.Refused, "cannot be restored"},
 		"missing":             {[]string{backup + "x", "--accept-lost-deletions"}, fault.Failure, "no such file"},
