@@ -23,6 +23,7 @@ type host struct {
 	ahead  time.Duration // how far the wall clock is ahead
 	asleep time.Duration // how long the host has slept in total
 	synced bool
+	onRead func() // if set, runs before each reading, with mu held
 }
 
 func (h *host) source() clock.Source {
@@ -30,6 +31,9 @@ func (h *host) source() clock.Source {
 		Read: func() clock.Reading {
 			h.mu.Lock()
 			defer h.mu.Unlock()
+			if h.onRead != nil {
+				h.onRead()
+			}
 			ran := time.Since(h.began)
 			return clock.Reading{Wall: time.Now().Add(h.ahead + h.asleep).Round(0), Mono: ran, Boot: time.Hour + ran + h.asleep}
 		},
@@ -37,7 +41,9 @@ func (h *host) source() clock.Source {
 	}
 }
 
+// change calls f while the loop waits.
 func (h *host) change(f func()) {
+	synctest.Wait()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f()
@@ -87,6 +93,26 @@ func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 			t.Errorf("%d checks after the limit", n)
 		}
 	})
+}
+
+func TestSleepBetweenTwoReadingsIsNoticedBeforeCheck(t *testing.T) { // R27
+	for before := 1; before <= 2; before++ {
+		p := &fake{answer: ok(3600)}
+		onHost(t, p, func(h *host, _ *Loop) {
+			readings := 0
+			h.change(func() {
+				h.onRead = func() {
+					if readings++; readings == before {
+						h.asleep, h.synced = 8*time.Hour, false
+					}
+				}
+			})
+			time.Sleep(wakeEvery + time.Second)
+			if n := len(p.times()); n != 1 {
+				t.Errorf("after a sleep before reading %d: %d checks, want 1", before, n)
+			}
+		})
+	}
 }
 
 func TestLastCheckDoesNotWaitForClock(t *testing.T) { // R11, R27

@@ -265,6 +265,9 @@ func (l *Loop) Run(ctx context.Context) {
 // await returns true when a check is due, and false when the context ended.
 func (l *Loop) await(ctx context.Context) bool {
 	for {
+		// Read the time first. Otherwise, a sleep just after Look would make a check due without the
+		// wait for a correct clock.
+		now := l.Now()
 		// Compare the clocks before every wait, to notice a clock that was set during the last
 		// check. A check takes up to 30 seconds, and a machine often sets its clock soon after it
 		// starts. If the clock was set back, l.started is in the future, and the next check would
@@ -283,8 +286,8 @@ func (l *Loop) await(ctx context.Context) bool {
 			l.mu.Lock()
 			l.clockSet = true
 			l.mu.Unlock()
+			continue
 		}
-		now := l.Now()
 		if earliest := l.started.Add(l.pace.floor); !l.started.IsZero() && l.due.Before(earliest) {
 			l.due = earliest
 		}
