@@ -17,6 +17,7 @@ host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftabl
 accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 packaging='rpm man-db bash-completion'      # the tests of packages and manual pages
+database='postgresql libfaketime'           # contrib/pgtest, and a database with a wrong clock
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 
 root=no
@@ -24,8 +25,8 @@ if [ "$(id -u)" = 0 ]; then root=yes; fi
 packages="$keys $sshd"
 case ${1:-} in
 demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
-test) packages="$packages $judges $packaging"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-check) packages="$packages $judges $packaging $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+test) packages="$packages $judges $packaging $database"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+check) packages="$packages $judges $packaging $database $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
 *) echo "usage: contrib/setup.sh demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
@@ -70,6 +71,7 @@ if ! { apt-get update && apt-get install -y --no-install-recommends $missing; } 
 fi
 
 # Disable the services, so that they do not start at the next boot either.
+case " $missing " in *" postgresql "*) missing="$missing postgresql-common" ;; esac # has the unit
 for p in $missing; do
   for unit in $(dpkg -L "$p" | sed -n 's#.*/systemd/system/\([^/@]*\.\(service\|socket\|timer\)\)$#\1#p' | sort -u); do
     if [ "$(systemctl is-enabled "$unit" 2>/dev/null)" = enabled ]; then
