@@ -110,6 +110,7 @@ type Store struct {
 	stop    context.CancelFunc
 	// stopping makes the last flush record the time even if nothing changed.
 	stopping atomic.Bool
+	shared   sharedRecords
 	flushed  chan struct{} // closed when the flusher has ended
 
 	auditMu      sync.Mutex

@@ -1,0 +1,55 @@
+package bolt
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/planed/store"
+)
+
+// sharedRecords are kept in memory, because only one process can open the file.
+type sharedRecords struct {
+	sync.Mutex
+	byName map[string]store.Record
+}
+
+// Ping implements store.Replicas. It never fails: checks are recorded in memory while the disk is full.
+func (s *Store) Ping(context.Context) error { return nil }
+
+// Shared implements store.Replicas.
+func (s *Store) Shared(_ context.Context, prefix string) (found []store.Record, _ error) {
+	s.shared.Lock()
+	defer s.shared.Unlock()
+	for name, r := range s.shared.byName {
+		if strings.HasPrefix(name, prefix) {
+			found = append(found, store.Record{Name: name, Revision: r.Revision, Value: r.Value})
+		}
+	}
+	return found, nil
+}
+
+// Share implements store.Replicas.
+func (s *Store) Share(_ context.Context, r store.Record) error {
+	s.shared.Lock()
+	defer s.shared.Unlock()
+	if s.shared.byName[r.Name].Revision != r.Revision {
+		return store.ErrChanged
+	}
+	if s.shared.byName == nil {
+		s.shared.byName = map[string]store.Record{}
+	}
+	r.Revision++
+	s.shared.byName[r.Name] = r
+	return nil
+}
+
+// SweepShared implements store.Replicas.
+func (s *Store) SweepShared(_ context.Context, now time.Time) error {
+	s.shared.Lock()
+	defer s.shared.Unlock()
+	maps.DeleteFunc(s.shared.byName, func(_ string, r store.Record) bool { return !r.Expires.IsZero() && !r.Expires.After(now) })
+	return nil
+}
