@@ -116,6 +116,7 @@ func (w *world) do(method, path, bearer, body string, header ...string) *httptes
 	}
 	rec := httptest.NewRecorder()
 	w.h.ServeHTTP(rec, r)
+	matchOpenAPI(w.t, r, body, rec)
 	return rec
 }
 

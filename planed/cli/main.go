@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/datadir"
 )
 
@@ -43,6 +44,13 @@ func App(version string) *command.App {
 			restoreCommand(),
 			recoverCommand(),
 			caCommand(),
+			{
+				Name: "openapi", Summary: "print the OpenAPI document of the plane's HTTP routes",
+				Run: func(_ context.Context, c *command.Call) error {
+					_, err := c.Stdout.Raw().Write([]byte(api.OpenAPI))
+					return err
+				},
+			},
 			command.CompletionCommand(""),
 			{
 				Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
