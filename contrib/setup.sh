@@ -14,7 +14,7 @@ set -eu
 keys='openssh-client'                       # signs artifacts
 sshd='openssh-server'
 host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/lab, as root
-accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync qemu-user-static' # difficult hosts, as root
+accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync strace qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 packaging='rpm man-db bash-completion'      # the tests of packages and manual pages
 database='postgresql libfaketime'           # contrib/pgtest, and a database with a wrong clock

@@ -68,6 +68,7 @@ type API struct {
 	nonces   login.Verifier
 	failures login.Limiter
 	metrics  *metrics
+	health   health
 	running  atomic.Int64
 	calls    sync.Pool
 	stamp    atomic.Pointer[stamp]

@@ -2,13 +2,11 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
@@ -232,17 +230,19 @@ func (*steps) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *steps) Collect(ch chan<- prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
 	for _, e := range c.engines {
-		c.collect(ch, e)
+		c.collect(ctx, ch, e)
 	}
 }
 
-func (c *steps) collect(ch chan<- prometheus.Metric, e *rotation.Engine) {
+func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rotation.Engine) {
 	kind := e.Kind
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{kind}, labels...)...)
 	}
-	s, err := e.Store.RotationState(context.Background(), kind)
+	s, err := e.Store.RotationState(ctx, kind)
 	if err != nil {
 		ch <- prometheus.NewInvalidMetric(stepDesc, err)
 		return
@@ -319,11 +319,4 @@ func (m *metrics) skewed(machine, now time.Time) {
 	} else {
 		m.behind.Observe(-off)
 	}
-}
-
-// MetricsHandler serves only /metrics.
-func (a *API) MetricsHandler() http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(a.metrics.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 10 * time.Second}))
-	return mux
 }

@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"runtime/debug"
+	"sync"
 	"syscall"
 	"time"
 
@@ -34,7 +34,7 @@ func serveCommand(version string) *command.Command {
 			"For systemd, use Type=notify. The watchdog is supported.",
 		Flags: []cli.Flag{dataFlag(),
 			&cli.StringSliceFlag{Name: "listen", Usage: "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"},
-			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics on the loopback address `ADDR`"},
+			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"},
 			&cli.StringFlag{Name: "mtls-listen", Usage: "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"},
 			&cli.StringFlag{Name: "mtls-url", Usage: "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"},
 			command.DurationFlag("certificate-life", "machine certificates are valid for `D`", api.CertificateLife),
@@ -44,6 +44,7 @@ func serveCommand(version string) *command.Command {
 			&cli.StringFlag{Name: "gate-token-file", Usage: "require the gate token in `FILE` from machines (create it with planed gate new)"},
 			&cli.StringFlag{Name: "gate-token-secondary-file", Usage: "also accept the token in `FILE`; rotations write to it (default: name of the first file + .secondary)"},
 			&cli.Int64Flag{Name: "keep-connections", Value: 8192, Usage: "keep at most `N` connections open between requests"},
+			command.DurationFlag("drain-delay", "after SIGTERM, keep serving for `D` while /healthz fails, so that a balancer notices", 0),
 			&cli.BoolFlag{Name: "require-touch", Usage: "require a touch of a security key to admit and approve machines"},
 			&cli.StringFlag{Name: "audit-sink", Usage: "copy the audit log to `FILE`, or to the system log if the value is syslog"},
 			&cli.StringFlag{Name: "notify", Usage: "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"},
@@ -104,6 +105,9 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 	if err := certificateLife(o.CertificateLife, o.Policy.TestFloor); err != nil {
 		return nil, err
 	}
+	if o.DrainDelay = c.Span("drain-delay"); o.DrainDelay > time.Minute {
+		return nil, fault.Usagef("--drain-delay must be at most 1m")
+	}
 	if o.KeepConnections < 0 {
 		return nil, fault.Usagef("--keep-connections must not be negative")
 	}
@@ -159,16 +163,14 @@ func loopback(addr string) error {
 	return nil
 }
 
-// gcPercent is lower than the default of 100, to save memory. The collector has
-// little to do, because a check creates almost no garbage.
-const gcPercent = 80
-
 func runServe(ctx context.Context, o *server.Options) error {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
 	defer stop()
+	if os.Getenv("GOGC") == "" {
+		wg.Go(func() { limitGarbage(ctx) })
+	}
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)

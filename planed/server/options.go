@@ -22,6 +22,7 @@ type Options struct {
 	CertFile        string
 	KeyFile         string
 	KeepConnections int64
+	DrainDelay      time.Duration
 	GateFile        string
 	GateSecondary   string
 	RequireTouch    bool

@@ -112,6 +112,7 @@ func (f *fileCert) Certificate() (*tls.Certificate, error) { return f.current.Lo
 // open.
 func Start(o *Options) (_ *Server, err error) {
 	s := &Server{opts: o, started: time.Now(), ended: make(chan error, 4+len(o.Listen))}
+	defer reportStart(o.Log)()
 	defer func() {
 		if err == nil {
 			return
@@ -252,6 +253,15 @@ func (s *Server) listen(mtls net.Listener) error {
 			GetCertificate: s.present,
 		},
 	}
+	// Open this listener first, so that a script that waits for the plane's port finds the metrics too.
+	if o.MetricsListen != "" {
+		s.metrics = &http.Server{Handler: s.api.MetricsHandler(), ErrorLog: errorLog, MaxHeaderBytes: maxHeaders, ConnState: s.guard.changed, Protocols: http1()}
+		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
+		if err != nil {
+			return err
+		}
+		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
+	}
 	for _, addr := range o.Listen {
 		l, err := listenTCP(addr, "--listen")
 		if err != nil {
@@ -270,15 +280,6 @@ func (s *Server) listen(mtls net.Listener) error {
 		return err
 	}
 	s.attach(a, func() error { return s.admin.Serve(a) })
-
-	if o.MetricsListen != "" {
-		s.metrics = &http.Server{Handler: s.api.MetricsHandler(), ErrorLog: errorLog, MaxHeaderBytes: maxHeaders, ConnState: s.guard.changed, Protocols: http1()}
-		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
-		if err != nil {
-			return err
-		}
-		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
-	}
 	return nil
 }
 
@@ -357,7 +358,14 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	err := s.attend(ctx, hup)
 
 	daemon.SdNotify(false, daemon.SdNotifyStopping)
+	s.api.Drain()
 	o.Log.Info("draining")
+	if err == nil && o.DrainDelay > 0 { // serve until the balancer has noticed
+		s.public.SetKeepAlivesEnabled(false)
+		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
+		defer cancel()
+		err = s.attend(delay, hup)
+	}
 	drain, cancel := context.WithTimeout(context.Background(), drainFor)
 	defer cancel()
 	for _, srv := range []*http.Server{s.public, s.mtls, s.admin, s.metrics} {

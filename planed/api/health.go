@@ -1,0 +1,100 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/http/pprof"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// pingEvery is how long the result of a ping is reused. Anybody can request /healthz, so a
+	// request must not cost a query.
+	pingEvery = time.Second
+	pingFor   = 2 * time.Second
+)
+
+var (
+	errDraining   = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
+	errNoDatabase = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
+)
+
+// health decides whether a balancer should send requests to this process. Overload does not count as
+// unhealthy, because the other replicas would then get even more requests.
+type health struct {
+	draining atomic.Bool
+
+	mu     sync.Mutex // held during a ping
+	pinged time.Time
+	failed bool
+}
+
+// Drain makes /healthz fail from now on. All other routes keep working.
+func (a *API) Drain() { a.health.draining.Store(true) }
+
+// unhealthy returns why this process should get no requests, or nil.
+func (a *API) unhealthy() error {
+	h := &a.health
+	if h.draining.Load() {
+		return errDraining
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if a.Now().Sub(h.pinged).Abs() >= pingEvery {
+		// Do not use a request's context: a client that hangs up must not decide the answer for others.
+		ctx, cancel := context.WithTimeout(context.Background(), pingFor)
+		defer cancel()
+		h.failed = a.Store.Ping(ctx) != nil
+		h.pinged = a.Now()
+	}
+	if h.failed {
+		return errNoDatabase
+	}
+	return nil
+}
+
+func (a *API) healthz(c *call) error {
+	if err := a.unhealthy(); err != nil {
+		return err
+	}
+	c.w.Header()["Content-Type"] = []string{"text/plain; charset=utf-8"}
+	c.w.Write([]byte("ok\n"))
+	return nil
+}
+
+// MetricsHandler serves /metrics and the profiles below /debug/pprof/.
+func (a *API) MetricsHandler() http.Handler {
+	own := prometheus.NewRegistry()
+	own.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "fleet_healthy", Help: "1 if /healthz succeeds."}, func() float64 {
+		if a.unhealthy() != nil {
+			return 0
+		}
+		return 1
+	}))
+	mux := http.NewServeMux()
+	// While the database is gone, serve the metrics that do not need it.
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{own, a.metrics.registry},
+		promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 10 * time.Second, ErrorHandling: promhttp.ContinueOnError}))
+	mux.HandleFunc("GET /debug/pprof/{name}", profile)
+	return mux
+}
+
+// profile serves the profiles that contain only function names and counts. Every account on the host
+// can reach the listener, and full stack traces (debug=2) show the values of arguments.
+func profile(w http.ResponseWriter, r *http.Request) {
+	switch name, debug := r.PathValue("name"), r.FormValue("debug"); {
+	case debug != "" && debug != "0" && debug != "1":
+		http.Error(w, "debug must be 0 or 1", http.StatusBadRequest)
+	case name == "profile":
+		pprof.Profile(w, r)
+	default:
+		pprof.Handler(name).ServeHTTP(w, r)
+	}
+}

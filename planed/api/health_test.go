@@ -1,0 +1,52 @@
+package api
+
+import (
+	"context"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// pinged is a store whose database can be gone.
+type pinged struct {
+	store.Store
+	err   error
+	pings int
+}
+
+func (p *pinged) Ping(context.Context) error { p.pings++; return p.err }
+
+func (p *pinged) Census(context.Context, store.Selection, string) (store.Census, error) {
+	return store.Census{}, p.err
+}
+
+func TestHealthFollowsDatabase(t *testing.T) {
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	db, config := &pinged{Store: w.store}, w.api.Config
+	config.Store = db
+	a := New(config)
+	w.h = a.Handler()
+	for i, step := range []struct {
+		err    error
+		status int
+		metric string
+	}{{nil, 200, "1"}, {store.ErrStorage, 503, "0"}, {nil, 200, "1"}} {
+		db.err = step.err
+		w.clock.Advance(pingEvery)
+		for range 3 {
+			if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != step.status || db.pings != i+1 {
+				t.Fatalf("step %d: status %d after %d pings", i, rec.Code, db.pings)
+			}
+		}
+		rec := httptest.NewRecorder()
+		a.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+		if !strings.Contains(rec.Body.String(), "\nfleet_healthy "+step.metric) {
+			t.Errorf("step %d: want fleet_healthy %s, got %.300s", i, step.metric, rec.Body)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/planed/store"
+)
+
+// startReportEvery is how often a starting plane asks systemd for more time.
+const startReportEvery = 5 * time.Second
+
+// reportStart keeps systemd waiting until the caller calls done. A start has no time limit, because a
+// restarted plane would have to read the same slow disk again.
+func reportStart(log hclog.Logger) (done func()) {
+	var wg sync.WaitGroup
+	ended, began := make(chan struct{}), time.Now()
+	wg.Go(func() {
+		for n := 0; ; n++ {
+			took := time.Since(began).Round(time.Second)
+			daemon.SdNotify(false, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=opening the store (%s)", time.Minute.Microseconds(), took))
+			if n%12 == 2 { // after ten seconds, and then once a minute
+				log.Info("still opening the store", "after", took.String())
+			}
+			select {
+			case <-ended:
+				daemon.SdNotify(false, "STATUS=")
+				return
+			case <-time.After(startReportEvery):
+			}
+		}
+	})
+	return func() { close(ended); wg.Wait() }
+}
+
+// patiently repeats a step of the start for as long as the store is too slow for it.
+func (s *Server) patiently(ctx context.Context, step func(context.Context) error) error {
+	for {
+		err := step(ctx)
+		if !errors.Is(err, store.ErrBusy) {
+			return err
+		}
+		s.opts.Log.Warn("the store is slow; waiting for it")
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second):
+		}
+	}
+}
