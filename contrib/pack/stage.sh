@@ -44,6 +44,7 @@ fleet-plane)
   PLANED=${PREFIX:-/usr}/bin/planed awk '$1 == "ExecStart=/usr/bin/planed" { $1 = "ExecStart=\"" ENVIRON["PLANED"] "\"" } 1' \
     "$source/contrib/units/planed.service" >"$dir/lib/systemd/system/planed.service"
   put 644 share/fleet "$source/contrib/prometheus/fleet.rules.yml"
+  put 644 share/fleet "$source/contrib/prometheus/fleet.dashboard.json"
   put 755 share/fleet/notify "$source"/contrib/notify/*.sh
   ;;
 *) echo "usage: contrib/pack/stage.sh fleet|fleet-plane BIN DIR" >&2; exit 2 ;;

@@ -1,4 +1,4 @@
-// Package prometheus contains alert rules for a plane's metrics, in fleet.rules.yml. List
-// that file in rule_files of a Prometheus server. The tests run promtool, and check that a
-// plane exports every metric that the rules use.
+// Package prometheus contains alert rules for a plane's metrics, in fleet.rules.yml, and a Grafana
+// dashboard, in fleet.dashboard.json. The tests run promtool, and check that a plane exports every
+// metric that the two files use.
 package prometheus

@@ -197,3 +197,27 @@ tests:
             exp_annotations:
               summary: Machines do not accept work.
               description: "Blocked machines: 1. To list them, run: fleet ls --readiness blocked"
+
+  # Of three replicas, one stops and one loses its database.
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_healthy{instance="a"}', values: '1x30'}
+      - {series: 'fleet_healthy{instance="b"}', values: '1x10 stale'}
+      - {series: 'fleet_healthy{instance="c"}', values: '1x10 0x20'}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: FleetPlaneDown}
+      - {eval_time: 12m, alertname: FleetPlaneUnhealthy}
+      - eval_time: 20m
+        alertname: FleetPlaneDown
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations:
+              summary: A planed does not report its metrics.
+              description: "Run systemctl status planed on its host."
+      - eval_time: 20m
+        alertname: FleetPlaneUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: c}
+            exp_annotations:
+              summary: A planed cannot write to its database.
+              description: "It answers with 503 until the database is back. Its log names the reason."

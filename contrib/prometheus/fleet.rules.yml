@@ -1,9 +1,26 @@
 # Alert rules for a plane. Prometheus must scrape the address in planed serve
 # --metrics-listen. The metrics contain no names of machines. To find the machines, use
 # fleet ls, fleet show and fleet rotate gate --status.
+# Every replica reports the gauges of the whole fleet, so the rules take their maximum.
 groups:
   - name: fleet-plane
     rules:
+      # A planed that is down cannot report silent machines. For a replica that was removed on
+      # purpose, the alert ends after an hour.
+      - alert: FleetPlaneDown
+        expr: (max_over_time(fleet_healthy[1h]) unless fleet_healthy) or absent(fleet_healthy)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A planed does not report its metrics.
+          description: "Run systemctl status planed on its host."
+      - alert: FleetPlaneUnhealthy
+        expr: fleet_healthy == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A planed cannot write to its database.
+          description: "It answers with 503 until the database is back. Its log names the reason."
       - alert: FleetStoreCannotWrite
         expr: fleet_store_write_error == 1
         for: 1m
@@ -73,7 +90,7 @@ groups:
           summary: "The {{ $labels.kind }} rotation has been running for {{ $value | humanizeDuration }}."
           description: "Until it ends, the old and the new value are both accepted. fleet rotate {{ $labels.kind }} --status names what it waits for. Continue with --resume, exclude machines with --leave, or cancel with --abort."
       - alert: FleetCredentialRotationStuck
-        expr: sum(fleet_rotations_pending{state="stuck"}) > 0
+        expr: max(fleet_rotations_pending{state="stuck"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -100,8 +117,8 @@ groups:
       # hour, the machine was awake recently and could not renew it.
       - alert: FleetCertificatesNotRenewed
         expr: |
-          sum(fleet_machine_certificate_remaining_seconds_bucket{le="3600"}) - sum(fleet_machine_certificate_remaining_seconds_bucket{le="0"})
-            > 0.1 * sum(fleet_machine_certificate_remaining_seconds_count)
+          max(fleet_machine_certificate_remaining_seconds_bucket{le="3600"}) - max(fleet_machine_certificate_remaining_seconds_bucket{le="0"})
+            > 0.1 * max(fleet_machine_certificate_remaining_seconds_count)
         for: 15m
         labels: {severity: critical}
         annotations:

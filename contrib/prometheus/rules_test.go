@@ -101,10 +101,10 @@ func exported(t *testing.T) []byte {
 	return b
 }
 
-func TestRulesUseOnlyExportedMetrics(t *testing.T) {
+func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	metrics := exported(t)
 	names := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (fleet_\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {
 		names[string(m[1])] = true
 		if string(m[2]) == "histogram" {
 			for _, part := range []string{"_bucket", "_count", "_sum"} {
@@ -117,13 +117,13 @@ func TestRulesUseOnlyExportedMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	var unknown []string
-	for _, name := range regexp.MustCompile(`\bfleet_\w+`).FindAllString(string(rules), -1) {
+	for _, name := range regexp.MustCompile(`\b(fleet|process|go)_\w+`).FindAllString(string(rules)+strings.Join(dashboardQueries(t), " "), -1) {
 		if !names[name] && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)
 		}
 	}
 	if len(unknown) > 0 {
-		t.Errorf("the rules use metrics that a plane does not export: %v", unknown)
+		t.Errorf("the rules or the dashboard use metrics that a plane does not export: %v", unknown)
 	}
 	for _, never := range regexp.MustCompile(`m_[a-z2-7]{26}|box-\d`).FindAll(metrics, -1) {
 		t.Errorf("a metric names a machine: %s", never) // R18
