@@ -110,7 +110,7 @@ var gatePolicy = machine.Policy{Interval: 30 * time.Second}
 func (p *plane) openGate() error {
 	p.mortal = mortal{}
 	p.gate = gate.New(p.gateFile, "")
-	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat(),
+	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now,
 		Material: dyingGate{gate.Material{Gate: p.gate, Present: func(ctx context.Context, v string) (bool, error) {
 			p.mu.Lock()

@@ -93,7 +93,7 @@ func (p *plane) openPlace() error {
 		p.mu.Unlock()
 		return api.Present(ctx, h, "", host)
 	}
-	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat(),
+	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingPlace{p.place, &p.mortal}}
 	p.engine.Init()
 	return p.engine.Reload(context.Background())

@@ -100,6 +100,7 @@ func New(o Options) (*Client, error) {
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
+		conf.NextProtos = personProtocols
 		return via.Apply(&http.Transport{
 			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
 			TLSClientConfig:        conf,

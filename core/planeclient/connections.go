@@ -105,3 +105,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 		}
 	}
 }
+
+// personProtocols is sent in the TLS handshake (ALPN). Machines name no protocol, so an overloaded plane can
+// serve people first (R19).
+var personProtocols = []string{"http/1.1"}

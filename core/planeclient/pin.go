@@ -65,6 +65,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		DisableKeepAlives:      true,
 		TLSClientConfig: &tls.Config{
 			MinVersion: tls.VersionTLS13,
+			NextProtos: personProtocols,
 			// Skip the default verification. VerifyConnection checks the chain against the pinned root instead.
 			InsecureSkipVerify: true,
 			VerifyConnection: func(cs tls.ConnectionState) error {

@@ -47,7 +47,7 @@ type Config struct {
 	CertificateLife time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
-	// MaxConcurrent is the maximum number of requests that run at once; 0 means 1024. Further
+	// MaxConcurrent is the maximum number of requests that run at once in a lane; 0 means 1024. Further
 	// requests get a 503, so that they do not slow down the running ones (R19).
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
@@ -60,6 +60,8 @@ type Config struct {
 	// Keep reports whether the plane keeps a connection open after an answer. If Keep is nil, it
 	// keeps every connection open.
 	Keep func() bool
+	// Refused, if not nil, is called when a machine cannot check because the plane lacks capacity.
+	Refused func()
 }
 
 // API is the HTTP interface of the plane.
@@ -69,10 +71,9 @@ type API struct {
 	failures login.Limiter
 	metrics  *metrics
 	health   health
-	running  atomic.Int64
+	running  [lanes]atomic.Int64
 	calls    sync.Pool
 	stamp    atomic.Pointer[stamp]
-	constant []byte // the text that all answers to checks have in common
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token
 	bodies   bodies
@@ -85,6 +86,9 @@ type API struct {
 func New(c Config) *API {
 	if c.MaxConcurrent == 0 {
 		c.MaxConcurrent = 1024
+	}
+	if c.Refused == nil {
+		c.Refused = func() {}
 	}
 	if c.Keep == nil {
 		c.Keep = func() bool { return true }
@@ -105,7 +109,6 @@ func New(c Config) *API {
 	a.calls.New = func() any { return new(call) }
 	a.quota.now = c.Now
 	a.bodies = bodies{most: unreadMost, now: c.Now}
-	a.constant = constantAnswer(c.Policy)
 	a.ownURL = a.isOwnURL
 	return a
 }
@@ -196,6 +199,10 @@ func (a *API) serve(rt *Route) http.Handler {
 		if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
 			w.Header().Set("Retry-After", strconv.Itoa(retryAfter(err)))
 		}
+		// A machine with an expired certificate needs a new one before it can check.
+		if status == http.StatusServiceUnavailable && (rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate) {
+			a.Refused()
+		}
 		// Close the connection if it was opened with a machine certificate that is
 		// no longer accepted.
 		cut := verified(r.TLS) != nil && (status == http.StatusUnauthorized || status == http.StatusConflict || status == http.StatusGone)
@@ -212,12 +219,13 @@ func (a *API) serve(rt *Route) http.Handler {
 var closeHeader = []string{"close"}
 
 func (a *API) admitAndRun(rt *Route, c *call) error {
-	if n := a.running.Add(1); n > int64(a.MaxConcurrent) && rt.Path != wire.PathHealthz {
-		a.running.Add(-1)
+	lane := rt.Who.lane()
+	if n := a.running[lane].Add(1); n > a.width(lane) && rt.Path != wire.PathHealthz {
+		a.running[lane].Add(-1)
 		a.metrics.shed.Inc()
 		return errShed
 	}
-	defer a.running.Add(-1)
+	defer a.running[lane].Add(-1)
 	if rt.Who.own() {
 		return rt.handle(a, c)
 	}

@@ -396,15 +396,25 @@ func TestBadInputIsExplained(t *testing.T) {
 
 func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.api.running.Store(int64(w.api.MaxConcurrent))
+	refused := 0
+	w.api.Refused = func() { refused++ }
+	w.api.running[machineLane].Store(w.api.width(machineLane))
 	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
 		t.Fatal(rec.Code, rec.Header())
 	}
+	if refused != 1 {
+		t.Errorf("%d refusals were reported", refused)
+	}
+	if login, list := w.do("POST", wire.PathChallenge, "", ""), w.do("GET", wire.PathMachines, w.creds["owner"], ""); login.Code != 200 || list.Code != 200 {
+		t.Errorf("machines lock people out: login %d, list %d", login.Code, list.Code)
+	}
+	w.api.running[publicLane].Store(w.api.width(publicLane))
+	w.api.running[personLane].Store(w.api.width(personLane))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
 		t.Error(rec.Code)
 	}
-	w.api.running.Store(0)
+	w.api.running[machineLane].Store(0)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
 		t.Error(rec.Code)
 	}

@@ -99,10 +99,10 @@ func (a *API) check(c *call) error {
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
 	b = strconv.AppendInt(b, did.Generation, 10)
-	b = append(b, a.constant...)
+	stamp := a.stampOf(now)
+	b = append(b, stamp.common...)
 	b = append(b, given[:]...)
 	b = append(b, `","plane_time":"`...)
-	stamp := a.stampOf(now)
 	b = stamp.appendTime(b, now)
 	b = append(b, '"')
 	if did.Asked != (machine.Asked{}) {
@@ -146,11 +146,11 @@ func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
 	return b
 }
 
-// constantAnswer returns the text that all answers to checks have in common. The text ends just before the
+// commonAnswer returns the text that all answers to checks have in common. The text ends just before the
 // value of the "mark" field.
-func constantAnswer(p machine.Policy) []byte {
+func commonAnswer(p machine.Policy, interval time.Duration) []byte {
 	b := []byte(`,"interval_s":`)
-	b = appendSeconds(b, p.Interval)
+	b = appendSeconds(b, interval)
 	b = append(b, `,"min_gap_s":`...)
 	b = appendSeconds(b, p.MinGap())
 	if p.TestFloor > 0 {

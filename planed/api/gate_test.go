@@ -54,7 +54,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	file := filepath.Join(t.TempDir(), "gate")
 	must(t, gate.Make(file, 1))
 	g := gate.New(file, "")
-	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat(), Log: hclog.NewNullLogger(), Now: w.clock.Now,
+	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat, Log: hclog.NewNullLogger(), Now: w.clock.Now,
 		Material: gate.Material{Gate: g, Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))

@@ -162,8 +162,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	tally := a.Store.Tally(e.Kind, s.Moved, s.Left)
 	callers := a.Store.Callers(e.Kind)
 	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, Left: tally.Left}
-	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat}
-	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat.Seconds()}
+	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat()}
+	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat().Seconds()}
 	for _, c := range callers {
 		doc.Uses.Count += c.Uses
 		if !s.Left(c.Path) && c.Last.After(f.Last) {
@@ -192,7 +192,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	doc.State, doc.Step = wire.RotationRunning, r.Step
 	quiet := now.Sub(s.Quiet(f))
 	doc.Uses.FlatS = max(0, quiet.Round(time.Millisecond).Seconds())
-	recent := now.Add(-e.Flat)
+	recent := now.Add(-e.Flat())
 	if err := a.stragglers(ctx, &doc, s, recent); err != nil {
 		return doc, err
 	}

@@ -11,7 +11,7 @@ import (
 
 // slots limits the concurrent requests per session, token, key and person. A request runs until the caller has
 // read the answer, and lists can be long. Without this limit, somebody with a single token could reach
-// MaxConcurrent by reading many lists slowly. The plane would then refuse every machine's checks.
+// MaxConcurrent by reading many lists slowly. The plane would then refuse the requests of all other people.
 //
 // Further requests wait. While they wait, they do not count towards MaxConcurrent.
 type slots struct {

@@ -11,12 +11,15 @@ type stamp struct {
 	unix   int64
 	date   []string // value of the Date header
 	second string   // RFC 3339, up to and including the decimal point
+
+	interval time.Duration
+	common   []byte // the result of commonAnswer for this interval
 }
 
 func (a *API) stampOf(now time.Time) *stamp {
-	s := a.stamp.Load()
-	if s == nil || s.unix != now.Unix() {
-		s = &stamp{now.Unix(), []string{now.UTC().Format(http.TimeFormat)}, now.UTC().Format("2006-01-02T15:04:05.")}
+	s, interval := a.stamp.Load(), a.Policy.Current()
+	if s == nil || s.unix != now.Unix() || s.interval != interval {
+		s = &stamp{now.Unix(), []string{now.UTC().Format(http.TimeFormat)}, now.UTC().Format("2006-01-02T15:04:05."), interval, commonAnswer(a.Policy, interval)}
 		a.stamp.Store(s)
 	}
 	return s

@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/server"
 )
 
@@ -39,6 +40,7 @@ func serveCommand(version string) *command.Command {
 			&cli.StringFlag{Name: "mtls-url", Usage: "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"},
 			command.DurationFlag("certificate-life", "machine certificates are valid for `D`", api.CertificateLife),
 			command.DurationFlag("check-interval", "machines check every `D`", 30*time.Second),
+			&cli.IntFlag{Name: "check-rate", Value: pace.DefaultRate, Usage: "lengthen the interval to stay under `N` checks per second; 0, or --check-interval alone, fixes the interval"},
 			&cli.StringFlag{Name: "tls-cert", Usage: "use the certificate chain in `FILE` instead of the plane's own"},
 			&cli.StringFlag{Name: "tls-key", Usage: "read the key for --tls-cert from `FILE`"},
 			&cli.StringFlag{Name: "gate-token-file", Usage: "require the gate token in `FILE` from machines (create it with planed gate new)"},
@@ -85,6 +87,12 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 	}
 	if o.Policy.Interval < o.Policy.MinGap() {
 		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)
+	}
+	if c.IsSet("check-rate") || !c.IsSet("check-interval") {
+		o.CheckRate = c.Int("check-rate")
+	}
+	if o.CheckRate < 0 {
+		return nil, fault.Usagef("--check-rate must not be negative")
 	}
 	if o.GateSecondary != "" && o.GateFile == "" {
 		return nil, fault.Usagef("--gate-token-secondary-file needs --gate-token-file")

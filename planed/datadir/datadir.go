@@ -50,6 +50,7 @@ const (
 	fileRoots           = "roots.pem" // additional trusted roots during a root rotation
 	fileInvitation      = "owner.invite"
 	FileNotified        = "notified.json"
+	FilePace            = "pace.json"
 	FileSocket          = "admin.sock"
 )
 

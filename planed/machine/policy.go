@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/wire"
@@ -11,8 +12,10 @@ const Floor = 10 * time.Second
 
 // Policy determines how often machines check, and after how much silence they count as absent.
 type Policy struct {
-	Interval  time.Duration
+	Interval  time.Duration // the configured interval; see Current
 	TestFloor time.Duration // replaces Floor in test labs; otherwise zero
+	// Live holds the current pace for all copies of the policy. If Live is nil, the interval is fixed.
+	Live *atomic.Pointer[Pace]
 }
 
 // MinGap is the minimum time between two checks. The plane sends it to the
@@ -26,13 +29,16 @@ func (p Policy) MinGap() time.Duration {
 
 // Silence is how long a machine stays present after its last check. It allows for
 // two lost checks and a slow one, and is at least two minutes (R9).
-func (p Policy) Silence() time.Duration {
-	return max(12*p.MinGap(), 2*p.Interval+2*p.MinGap())
+func (p Policy) Silence() time.Duration { return p.SilenceAt(p.Longest()) }
+
+// SilenceAt returns the value of Silence for the given interval.
+func (p Policy) SilenceAt(interval time.Duration) time.Duration {
+	return max(12*p.MinGap(), 2*interval+2*p.MinGap())
 }
 
 // Flat is how long the old version of a material must be unused before the plane refuses it. It exceeds the
 // longest gap between a machine's checks, even if one check is lost.
-func (p Policy) Flat() time.Duration { return 2*p.Interval + p.MinGap() }
+func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinGap() }
 
 // Epoch describes when the plane was down. Opened is when the store was opened. Alive is the last time the
 // previous process was known to be running, or zero for a new store. A clock jump or a suspend of the plane's
@@ -86,6 +92,9 @@ func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince
 		return wire.Never, time.Time{}
 	}
 	end := p.heardUntil(last, now, e).Add(p.Silence())
+	if pace := p.pace(); pace != nil {
+		end = pace.adjust(end, last, now, p.Silence())
+	}
 	if now.After(end) {
 		return wire.Absent, end
 	}

@@ -15,7 +15,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Owner:     r.Owner,
 		Labels:    r.Labels,
 		LastCheck: wire.TimeOf(r.LastCheck),
-		IntervalS: p.Interval.Seconds(),
+		IntervalS: p.Current().Seconds(),
 		Credential: wire.MachineCredential{
 			Kind:        wire.KindBearer,
 			Generation:  r.Credential.Generation,

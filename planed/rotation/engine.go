@@ -100,9 +100,9 @@ type Engine struct {
 	Kind     string
 	Store    Store
 	Material Material
-	Replica  string        // the ID of this plane
-	Flat     time.Duration // how long the old version must be unused before it is refused; more than the slowest interval
-	Pause    time.Duration // time between two passes during a rotation
+	Replica  string               // the ID of this plane
+	Flat     func() time.Duration // how long the old version must be unused before it is refused; more than the slowest interval
+	Pause    time.Duration        // time between two passes during a rotation
 	Log      hclog.Logger
 	Now      func() time.Time
 
@@ -296,7 +296,7 @@ func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
 
 // facts gathers what the next decision needs.
 func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
-	f := Facts{Since: e.Store.Since(), Flat: e.Flat}
+	f := Facts{Since: e.Store.Since(), Flat: e.Flat()}
 	replicas, err := e.Store.Replicas(ctx, e.Kind, e.Now().Add(-ReplicaLives))
 	if err != nil {
 		return f, err
@@ -331,7 +331,7 @@ func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 		return nil, err
 	}
 	for _, c := range e.Store.Callers(e.Kind) {
-		if len(names) < MaxNamed && e.Now().Sub(c.Last) <= e.Flat {
+		if len(names) < MaxNamed && e.Now().Sub(c.Last) <= e.Flat() {
 			names = append(names, c.Path)
 		}
 	}

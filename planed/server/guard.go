@@ -52,6 +52,8 @@ type limits struct {
 	first  time.Duration // from accept to the end of the first request's headers, including the handshake
 	active time.Duration // from the end of a request's headers, or from the latest write, until the answer is complete
 	idle   time.Duration // between an answer and the end of the next request's headers
+	// interval, if not nil, returns the check interval. An idle connection outlasts two intervals.
+	interval func() time.Duration
 }
 
 const guardEvery = 5 * time.Second
@@ -69,6 +71,9 @@ type guarded struct {
 	since atomic.Int64 // the round in which it entered the state
 	sent  atomic.Int64 // handshake and header bytes received since the last answer
 	kib   int          // the field "sent", in KiB; guarded by g.mu
+
+	person atomic.Bool                // the client seems to be a person (see handshakes)
+	turn   atomic.Pointer[handshakes] // not nil during the turn of this connection
 }
 
 // longHeaders is the number of KiB above which headers are unusually long. A handshake with a client
@@ -125,6 +130,13 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		return cmp.Compare(a.since.Load(), b.since.Load())
 	})
+	// Spare the latest connections of people, up to a sixteenth of the limit (R19).
+	for i, spare := len(all)-1, g.most/16; i >= 0 && spare > 0; i-- {
+		if d := all[i]; d.person.Load() && d.kib <= longHeaders {
+			all[i], spare = nil, spare-d.weight()
+		}
+	}
+	all = slices.DeleteFunc(all, func(d *guarded) bool { return d == nil })
 	n := 0
 	for ; n < len(all) && g.weight > g.most-g.most/16; n++ {
 		g.remove(all[n])
@@ -184,6 +196,7 @@ const spareFiles = 64
 
 // Close can be called several times.
 func (d *guarded) Close() error {
+	d.endTurn()
 	d.g.mu.Lock()
 	d.g.remove(d)
 	d.g.mu.Unlock()
@@ -192,6 +205,7 @@ func (d *guarded) Close() error {
 
 // Write restarts an active connection's time limit after each successful write.
 func (d *guarded) Write(b []byte) (int, error) {
+	d.endTurn()
 	n, err := d.Conn.Write(b)
 	if err == nil && d.state.Load() == int32(http.StateActive) {
 		d.since.Store(d.g.rounds.Load())
@@ -254,6 +268,9 @@ func (l limits) of(st http.ConnState) time.Duration {
 	case http.StateNew:
 		return l.first
 	case http.StateIdle:
+		if l.interval != nil {
+			return max(l.idle, 2*l.interval()+30*time.Second)
+		}
 		return l.idle
 	default:
 		return l.active

@@ -107,7 +107,10 @@ func (s *Server) mtlsConfig() *tls.Config {
 			return err
 		},
 	}
-	base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if _, err := s.handshakes.admit(hello); err != nil {
+			return nil, err
+		}
 		c := base.Clone()
 		c.GetConfigForClient = nil
 		c.ClientCAs = s.authority.current.Load().Pool()

@@ -19,6 +19,7 @@ type Options struct {
 	CertificateLife time.Duration
 	MetricsListen   string
 	Policy          machine.Policy
+	CheckRate       int // target, in checks per second; 0: the interval is fixed
 	CertFile        string
 	KeyFile         string
 	KeepConnections int64

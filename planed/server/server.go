@@ -35,6 +35,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/notify"
+	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/redact"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"
@@ -59,6 +60,8 @@ type Server struct {
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
 	conns      atomic.Int64
+	pacer      *pace.Pacer
+	handshakes *handshakes
 	guard      *guard
 	gate       *gate.Gate       // nil without --gate-token-file
 	gateEngine *rotation.Engine // nil if gate is nil
@@ -160,6 +163,7 @@ func Start(o *Options) (_ *Server, err error) {
 			return nil, err
 		}
 	}
+	s.openPacer()
 	if err = s.openMaterial(); err != nil {
 		return nil, err
 	}
@@ -176,7 +180,8 @@ func Start(o *Options) (_ *Server, err error) {
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
-		Keep: func() bool { return s.conns.Load() <= o.KeepConnections },
+		Refused: s.pacer.Refused,
+		Keep:    func() bool { return s.conns.Load() <= o.KeepConnections },
 	})
 	for _, e := range s.engines {
 		s.api.Rotate(e)
@@ -239,9 +244,9 @@ func listenTCP(addr, flag string) (net.Listener, error) {
 func (s *Server) listen(mtls net.Listener) error {
 	o := s.opts
 	errorLog := log.New(redact.Writer{W: httpLog{o.Log}}, "", 0)
-	idle := max(2*time.Minute, 2*o.Policy.Interval+30*time.Second)
-	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: idle})
+	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, interval: o.Policy.Longest})
 	s.guard.most = room(o.KeepConnections)
+	s.handshakes = newHandshakes(s.guard.most, s.api.ShedConnection)
 	s.public = &http.Server{ // without time-outs, because the guard closes slow connections
 		Handler:        s.api.Handler(),
 		MaxHeaderBytes: maxHeaders,
@@ -249,8 +254,9 @@ func (s *Server) listen(mtls net.Listener) error {
 		ConnState:      s.count,
 		Protocols:      http1(),
 		TLSConfig: &tls.Config{
-			MinVersion:     tls.VersionTLS13,
-			GetCertificate: s.present,
+			MinVersion:         tls.VersionTLS13,
+			GetCertificate:     s.present,
+			GetConfigForClient: s.handshakes.admit,
 		},
 	}
 	// Open this listener first, so that a script that waits for the plane's port finds the metrics too.
@@ -331,6 +337,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		s.serve(f)
 	}
 	s.wg.Go(func() { s.guard.run(work) })
+	s.wg.Go(func() { s.pacer.Run(work) })
 	for _, e := range s.engines {
 		s.wg.Go(func() { e.Run(work) })
 	}

@@ -1,0 +1,26 @@
+package pace
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/textfile"
+)
+
+// File keeps the record in a file that only this process writes.
+func File(path string) Update {
+	return func(_ context.Context, change func([]byte) ([]byte, error)) error {
+		old, err := textfile.ReadFile(path, maxRecord)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		next, err := change(old)
+		if err != nil || bytes.Equal(old, next) {
+			return err
+		}
+		return durable.WriteFile(path, next, 0o600)
+	}
+}

@@ -1,0 +1,143 @@
+package pace
+
+import (
+	"encoding/json"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/planed/machine"
+)
+
+const (
+	maxRecord = 64 << 10 // bytes
+	// maxSpared limits for how many presence limits refusals keep a silent machine present. Without it, one
+	// refusal a minute would hide dead machines forever. A live machine tries at least 15 times in this period.
+	maxSpared = 10
+)
+
+// record is what planes remember about the pace. It does not change while the fleet is steady.
+type record struct {
+	Sent   []sent         `json:"sent"`
+	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
+	Lapsed machine.Cutoff `json:"lapsed,omitzero"`
+	Spared machine.Cutoff `json:"spared,omitzero"`
+}
+
+// sent is an interval that machines may follow.
+type sent struct {
+	Interval time.Duration `json:"interval_ns"`
+	// Ended is set by a plane that sends another interval. A replica that still sends this one clears Ended.
+	Ended time.Time `json:"ended,omitzero"`
+}
+
+// facts are the input of one step.
+type facts struct {
+	policy   machine.Policy
+	interval time.Duration // the interval that this plane is about to send
+	epoch    machine.Epoch
+	now      time.Time
+	refused  bool // this plane has refused a machine since the last step
+	empty    bool // the fleet has no machines
+}
+
+// parse reads a stored record. ok is false if the record is missing or damaged.
+func parse(b []byte) (r record, ok bool) {
+	ok = len(b) <= maxRecord && json.Unmarshal(b, &r) == nil
+	return r, ok && r.longest() > 0
+}
+
+func (r record) longest() (d time.Duration) {
+	for _, s := range r.Sent {
+		d = max(d, s.Interval)
+	}
+	return d
+}
+
+func (r record) pace(interval time.Duration) *machine.Pace {
+	return &machine.Pace{Interval: interval, Longest: r.longest(), Lapsed: r.Lapsed, Spared: r.Spared}
+}
+
+// present returns the cutoff between the machines that are absent and present according to r.
+func (r record) present(f facts) machine.Cutoff {
+	f.policy.Live = new(atomic.Pointer[machine.Pace])
+	f.policy.Live.Store(r.pace(f.interval))
+	return machine.Cutoff{Check: f.policy.PresentSince(f.now, f.epoch).UTC(), At: f.now}
+}
+
+// spare extends r.Spared so that it includes c.
+func (r *record) spare(c machine.Cutoff) {
+	if c.At.IsZero() {
+		return
+	}
+	if r.Spared.At.IsZero() || c.Check.Before(r.Spared.Check) {
+		r.Spared.Check = c.Check
+	}
+	r.Spared.At = later(r.Spared.At, c.At)
+}
+
+// after returns the record after one step.
+func (r record) after(f facts) record {
+	r.Sent = slices.Clone(r.Sent)
+	if len(r.Sent) == 0 {
+		r.Sent = []sent{{Interval: f.policy.Interval}}
+	}
+	silence := f.policy.SilenceAt(r.longest())
+	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
+
+	// A start counts as a refusal. Machines then stay present even if the plane stops again before they check.
+	if f.epoch.Opened.After(r.Opened) {
+		r.Opened, f.refused = f.epoch.Opened.UTC(), true
+		if f.epoch.Alive.Before(r.Lapsed.At.Add(-time.Minute)) { // the store was restored from an older backup
+			r.Lapsed = machine.Cutoff{}
+		}
+	}
+	if f.refused && !f.empty {
+		r.spare(r.present(f))
+		if oldest := f.now.Add(-maxSpared * silence); oldest.After(r.Opened) {
+			r.Spared.Check = later(r.Spared.Check, oldest)
+		}
+	} else if f.now.Sub(r.Spared.At) > silence {
+		r.Spared = machine.Cutoff{}
+	}
+	if f.policy.SilenceAt(f.interval) > silence {
+		r.Lapsed = r.present(f)
+	}
+
+	kept := []sent{{Interval: f.interval}}
+	for _, s := range r.Sent {
+		if s.Ended.IsZero() {
+			s.Ended = f.now
+		}
+		// A refused machine has not learned the new interval.
+		if s.Interval != f.interval && f.now.Sub(later(s.Ended, r.Spared.At)) <= f.policy.SilenceAt(s.Interval) {
+			kept = append(kept, s)
+		}
+	}
+	r.Sent = kept
+	return r
+}
+
+// forgetFuture clears the times after limit. Such times mean that the clock was set back.
+func (r *record) forgetFuture(limit time.Time) {
+	for _, c := range []*machine.Cutoff{&r.Lapsed, &r.Spared} {
+		if c.At.After(limit) {
+			*c = machine.Cutoff{}
+		}
+	}
+	for i := range r.Sent {
+		if r.Sent[i].Ended.After(limit) {
+			r.Sent[i].Ended = time.Time{}
+		}
+	}
+	if r.Opened.After(limit) {
+		r.Opened = time.Time{}
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

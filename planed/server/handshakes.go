@@ -1,0 +1,82 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"runtime"
+	"sync/atomic"
+	"time"
+)
+
+// handshakes keeps the TLS handshakes of returning machines from delaying everything else (R19).
+//
+// A handshake costs several times as much as a check, and the plane cannot answer 503 before it has paid for
+// one. Machines therefore take turns. If too many wait, the plane closes the connection, and the machine backs
+// off as in an outage. A turn lasts from the client's hello until the plane begins to write its reply. It
+// includes no network I/O, so a slow client cannot hold a turn.
+//
+// People do not wait. fleet, browsers and curl name an application protocol in their hello (ALPN), and agentd
+// names none. This is a hint for fairness, and it grants no rights.
+type handshakes struct {
+	turns   chan struct{} // contains one element for each running turn
+	waiting atomic.Int64
+	most    int64  // limit for "waiting"
+	shed    func() // called for each refused connection
+}
+
+// handshakeWait is the longest wait for a turn. agentd gives up a handshake after ten seconds.
+const handshakeWait = 5 * time.Second
+
+var errHandshakes = errors.New("too many handshakes")
+
+// newHandshakes returns a queue that uses at most a quarter of the plane's connections.
+func newHandshakes(connections int, shed func()) *handshakes {
+	return &handshakes{turns: make(chan struct{}, 2*runtime.GOMAXPROCS(0)), most: int64(min(1024, connections/4)), shed: shed}
+}
+
+// admit is the callback tls.Config.GetConfigForClient. It returns no configuration.
+func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	d, ok := hello.Conn.(*guarded)
+	if !ok {
+		return nil, nil
+	}
+	if len(hello.SupportedProtos) > 0 {
+		d.person.Store(true)
+		return nil, nil
+	}
+	if !h.await() {
+		h.shed()
+		d.Close() // send no alert, because a machine could take an alert for a refusal of its certificate
+		return nil, errHandshakes
+	}
+	d.turn.Store(h)
+	// Let other goroutines run first. Otherwise, handshakes would queue in the scheduler, without a limit.
+	runtime.Gosched()
+	return nil, nil
+}
+
+// await waits for a turn and reports whether it got one.
+func (h *handshakes) await() bool {
+	select {
+	case h.turns <- struct{}{}:
+		return true
+	default:
+	}
+	defer h.waiting.Add(-1)
+	if h.waiting.Add(1) > h.most {
+		return false
+	}
+	select {
+	case h.turns <- struct{}{}:
+		return true
+	case <-time.After(handshakeWait):
+		return false
+	}
+}
+
+// endTurn ends the connection's turn, if it has one.
+func (d *guarded) endTurn() {
+	if h := d.turn.Load(); h != nil && d.turn.CompareAndSwap(h, nil) {
+		<-h.turns
+	}
+}

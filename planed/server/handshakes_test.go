@@ -1,0 +1,72 @@
+package server
+
+import (
+	"crypto/tls"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// greeted returns the hello of a new connection. Its client reads nothing.
+func greeted(t *testing.T, g *guard, protocols ...string) *tls.ClientHelloInfo {
+	client, server := net.Pipe()
+	t.Cleanup(func() { client.Close() })
+	accept := make(pipes, 1)
+	accept <- server
+	c, _ := g.listen(accept).Accept()
+	return &tls.ClientHelloInfo{Conn: c, SupportedProtos: protocols}
+}
+
+func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
+	synctest.Test(t, func(t *testing.T) {
+		var shed atomic.Int64
+		g, h := newGuard(limits{}), newHandshakes(40, func() { shed.Add(1) })
+		admitted := make(chan net.Conn, cap(h.turns)+15)
+		for range cap(admitted) {
+			hello := greeted(t, g)
+			go func() {
+				if _, err := h.admit(hello); err == nil {
+					admitted <- hello.Conn
+				}
+			}()
+		}
+		want := func(waiting, refused int64) {
+			t.Helper()
+			if synctest.Wait(); len(admitted) != cap(h.turns) || h.waiting.Load() != waiting || shed.Load() != refused {
+				t.Fatalf("%d run, %d wait, %d were refused", len(admitted), h.waiting.Load(), shed.Load())
+			}
+		}
+		want(10, 5)
+		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil {
+			t.Fatal(err)
+		}
+		go (<-admitted).Write([]byte("blocks"))
+		(<-admitted).Close()
+		want(8, 5)
+		time.Sleep(handshakeWait)
+		want(0, 13)
+	})
+}
+
+func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
+	g, h := newGuard(limits{}), newHandshakes(64, nil)
+	g.most = 64
+	for range 10 {
+		h.admit(greeted(t, g, "h2"))
+	}
+	g.rounds.Add(1)
+	for range 200 {
+		greeted(t, g)
+	}
+	people := 0
+	for d := range g.conns {
+		if d.person.Load() {
+			people++
+		}
+	}
+	if people != g.most/16 {
+		t.Fatalf("people keep %d connections", people)
+	}
+}
