@@ -4,23 +4,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"fmt"
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
-
-func decodeEntry(b []byte) (wire.AuditEntry, error) {
-	var e wire.AuditEntry
-	if err := quickjson.Decode(b, &e); err != nil {
-		return e, fmt.Errorf("cannot read an audit entry: %s", err)
-	}
-	return e, nil
-}
 
 // auditScan is how many entries Audit reads in one transaction. An open read
 // transaction prevents the file from reusing pages.
@@ -53,7 +44,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 	err = s.db.View(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketAudit).Cursor()
 		read := 0
-		for k, v := c.Seek(seqKey(from)); k != nil; k, v = c.Next() {
+		for k, v := c.Seek(ledger.SeqKey(from)); k != nil; k, v = c.Next() {
 			seq := binary.BigEndian.Uint64(k)
 			if seq > a.Head.Seq {
 				return nil
@@ -66,7 +57,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 			if !bytes.Contains(v, []byte(f.Machine)) { // much quicker than decoding
 				continue
 			}
-			e, err := decodeEntry(v)
+			e, err := ledger.DecodeEntry(v)
 			if err != nil {
 				return err
 			}
@@ -84,7 +75,7 @@ func auditHead(t *bbolt.Tx) (wire.AuditHead, error) {
 	if v == nil {
 		return audit.Genesis, nil
 	}
-	e, err := decodeEntry(v)
+	e, err := ledger.DecodeEntry(v)
 	return audit.Head(e), err
 }
 

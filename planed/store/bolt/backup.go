@@ -10,10 +10,9 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // metaBackup is the key that holds the time of a backup. Only backup files have this key.
@@ -65,37 +64,24 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 	if err != nil {
 		return store.Voided{}, err
 	}
-	// End all unfinished orders, because they may have been run or cancelled since the backup.
-	orders, err := s.endMany(ctx, func(order.Entry) bool { return true },
-		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
+	orders, err := s.VoidOrders(ctx, actor, now)
 	if err != nil {
 		return store.Voided{}, err
 	}
-	return doFor(ctx, s, func(t *tx) (v store.Voided, err error) {
+	return ledger.Result(ctx, s.do, func(t *tx) (v store.Voided, err error) {
 		v.Orders = orders
 		made := backupTime(t.Tx)
 		for _, part := range []struct {
 			bucket []byte
 			n      *int
 		}{{bucketSession, &v.Sessions}, {bucketInvitation, &v.Invitations}, {bucketEnrollment, &v.Enrollments}, {bucketEnrolled, &v.Enrollments}} {
-			var keys [][]byte
-			err := t.Bucket(part.bucket).ForEach(func(k, _ []byte) error {
-				keys = append(keys, append([]byte(nil), k...))
-				return nil
-			})
-			if err != nil {
-				return v, err
-			}
-			for _, k := range keys {
-				t.del(part.bucket, k)
-			}
-			*part.n += len(keys)
+			*part.n += t.clear(part.bucket)
 		}
 		t.del(bucketMeta, metaBackup)
 		detail := map[string]string{"entries": strconv.FormatUint(head.Seq, 10)}
 		if !made.IsZero() {
 			detail["backup_at"] = made.Format(time.RFC3339)
 		}
-		return v, t.append(audit.Event{At: now, Actor: actor, Action: "plane.restore", Subject: "plane", Detail: detail})
+		return v, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.restore", Subject: "plane", Detail: detail})
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/index"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // format is the version of the file format that this package writes. It must be raised for every new field that
@@ -32,26 +33,21 @@ const format = 4
 const formatPruned = 5
 
 var (
-	bucketMeta         = []byte("meta")
-	bucketMachine      = []byte("machine")      // ID → record
-	bucketSeen         = []byte("seen")         // page number → times of last checks
-	bucketInstallation = []byte("installation") // digest → ID
-	bucketPerson       = []byte("person")       // name → personRecord
-	bucketKey          = []byte("key")          // fingerprint → keyRecord
-	bucketSession      = []byte("session")      // digest → sessionRecord
-	bucketInvitation   = []byte("invitation")   // digest → invitationRecord
-	bucketToken        = []byte("token")        // digest → tokenRecord
-	bucketAudit        = []byte("audit")        // sequence number → wire.AuditEntry
-	bucketEnrollment   = []byte("enrolment")    // digest of the code → enrollmentRecord
-	bucketEnrolled     = []byte("enrolled")     // digest of the poll secret → enrolledRecord
-	bucketGuess        = []byte("guess")        // person → guessRecord
-	bucketRemovedKey   = []byte("removed_key")  // fingerprint → removedKeyRecord
-	bucketRotation     = []byte("rotation")     // kind of material → rotationRecord
-	bucketUses         = []byte("uses")         // material kind + page number or API path → uses of the retiring version
+	bucketMeta       = []byte("meta")
+	bucketMachine    = []byte("machine")   // ID → record
+	bucketSeen       = []byte("seen")      // page number → times of last checks
+	bucketAudit      = []byte("audit")     // sequence number → wire.AuditEntry
+	bucketEnrollment = []byte("enrolment") // digest of the code → request for approval
+	bucketUses       = []byte("uses")      // material kind + page number or API path → uses of the retiring version
 
-	buckets = [][]byte{bucketMeta, bucketMachine, bucketSeen, bucketInstallation, bucketPerson, bucketKey,
-		bucketSession, bucketInvitation, bucketToken, bucketAudit, bucketEnrollment, bucketEnrolled, bucketGuess, bucketRemovedKey, bucketRotation, bucketUses,
-		bucketOrder, bucketOrderID, bucketOpenOrder, bucketSealed, bucketLog, bucketLogText}
+	bucketInstallation = []byte(ledger.Installations)
+	bucketPerson       = []byte(ledger.Persons)
+	bucketSession      = []byte(ledger.Sessions)
+	bucketInvitation   = []byte(ledger.Invitations)
+	bucketToken        = []byte(ledger.Tokens)
+	bucketEnrolled     = []byte(ledger.Approvals)
+
+	buckets = withTables(bucketMeta, bucketMachine, bucketSeen, bucketAudit, bucketEnrollment, bucketUses)
 
 	metaFormat = []byte("format")
 	metaAlive  = []byte("alive") // when the plane was last known to be running
@@ -77,6 +73,7 @@ type Options struct {
 
 // Store is a store.Store in one bbolt file.
 type Store struct {
+	*ledger.Ledger
 	path   string
 	opts   Options
 	db     *bbolt.DB
@@ -88,10 +85,9 @@ type Store struct {
 	shards  [shards]shard
 	listed  index.Index
 	times   *auditTimes
-	people  people
 	waiting waiting
 	orders  orders
-	uses    [3]uses // one per kind of material, indexed like the kinds slice
+	uses    [3]uses // one per kind of material, indexed like ledger.Kinds
 	planes  replicas
 
 	// Only the writer uses these fields.
@@ -134,7 +130,7 @@ func Open(path string, opts Options) (*Store, error) {
 		opts.FlushEvery = 5 * time.Second
 	}
 	if opts.TombstonesFor == 0 {
-		opts.TombstonesFor = 400 * 24 * time.Hour
+		opts.TombstonesFor = ledger.TombstonesFor
 	}
 	if opts.Now == nil {
 		opts.Now = time.Now
@@ -162,6 +158,7 @@ func Open(path string, opts Options) (*Store, error) {
 	s := &Store{path: path, opts: opts, db: db, times: times, head: audit.Genesis,
 		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
 		auditChanged: make(chan struct{})}
+	s.Ledger = ledger.New(backend{s})
 	for i := range s.shards {
 		s.shards[i].at = map[key]uint32{}
 	}
@@ -253,7 +250,7 @@ func (s *Store) load() (err error) {
 			s.epochs.now.Alive = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
 		}
 		if _, v := t.Bucket(bucketAudit).Cursor().Last(); v != nil {
-			e, err := decodeEntry(v)
+			e, err := ledger.DecodeEntry(v)
 			if err != nil {
 				return err
 			}
@@ -277,7 +274,7 @@ func (s *Store) load() (err error) {
 		if err := s.loadOrders(t); err != nil {
 			return err
 		}
-		return s.people.load(t)
+		return ledger.CheckPeople(s.reader(t))
 	})
 }
 
@@ -286,7 +283,7 @@ func (s *Store) loadMachines(t *bbolt.Tx) error {
 	var pages []*page
 	used := slotSet{}
 	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
-		r, slot, err := decode(string(k), v)
+		r, slot, err := ledger.DecodeMachine(string(k), v)
 		if err != nil {
 			return err
 		}
@@ -361,7 +358,6 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	prune := time.NewTicker(time.Hour)
 	defer prune.Stop()
 	s.prune(ctx, opened)
-	s.pruneOrders(ctx, opened)
 	for {
 		select {
 		case <-ctx.Done():
@@ -372,7 +368,6 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 		case <-prune.C:
 			now := s.opts.Now()
 			s.prune(ctx, now)
-			s.pruneOrders(ctx, now)
 		}
 	}
 }
@@ -385,11 +380,12 @@ func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
 	}
+	if err := s.FlushTokens(ctx); err != nil {
+		return err
+	}
 	return s.do(ctx, func(t *tx) error {
 		now := s.opts.Now()
-		used := s.people.takeUsed()
-		t.undo = append(t.undo, func() { s.people.returnUsed(used) })
-		idle := len(used) == 0
+		idle := true
 		for n, p := range *s.pages.Load() {
 			// Clear the flag before reading the values, so that a check in between
 			// sets it again.
@@ -399,9 +395,6 @@ func (s *Store) Flush(ctx context.Context) error {
 			t.undo = append(t.undo, func() { p.dirty.Store(true) })
 			idle = false
 			t.put(bucketSeen, pageKey(n), p.encode())
-		}
-		if err := s.people.putUsed(t, used); err != nil {
-			return err
 		}
 		for i := range s.uses {
 			some, err := s.uses[i].flush(t)

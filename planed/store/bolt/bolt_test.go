@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -178,7 +179,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 		if err := create(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(expiredTokensFor)
+		time.Sleep(ledger.ExpiredTokensFor)
 		if all, err := s.Tokens(t.Context()); err != nil || len(all) != 1 {
 			t.Error("the token is gone too early:", all, err)
 		}

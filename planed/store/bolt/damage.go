@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // openFile opens the file with bbolt and explains its errors.
@@ -93,7 +94,7 @@ func chains(path string, r *store.Remains, f func(entry []byte)) error {
 			if bucket != string(bucketAudit) {
 				return
 			}
-			e, err := decodeEntry(value)
+			e, err := ledger.DecodeEntry(value)
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			if err == nil {
 				_, err = audit.Next(before, e)

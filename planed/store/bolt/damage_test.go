@@ -24,7 +24,7 @@ func sample(t testing.TB) (file []byte, last uint64) {
 	defer s.Close()
 	var b bytes.Buffer
 	err = s.do(t.Context(), func(x *tx) error {
-		return x.append(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
+		return x.Append(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
 	})
 	head, headErr := s.AuditHead(t.Context())
 	if err := errors.Join(err, headErr, s.Backup(t.Context(), &b)); err != nil {

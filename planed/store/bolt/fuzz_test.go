@@ -1,6 +1,10 @@
 package bolt
 
-import "testing"
+import (
+	"testing"
+
+	"fleet.example/fleet/planed/store/ledger"
+)
 
 // FuzzRecords checks that a damaged record is refused, or can be written again
 // after reading.
@@ -9,11 +13,11 @@ func FuzzRecords(f *testing.F) {
 	f.Add([]byte(`{"credential":{"superseded":["00","00","00","00"]}}`))
 	f.Add([]byte(`{"seq":1,"prev":"zz"}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, index, err := decode("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", b); err == nil {
-			if _, _, err := decode(r.ID, encode(r, index)); err != nil {
+		if r, index, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", b); err == nil {
+			if _, _, err := ledger.DecodeMachine(r.ID, ledger.EncodeMachine(r, index)); err != nil {
 				t.Errorf("a record that was read cannot be written: %v", err)
 			}
 		}
-		decodeEntry(b)
+		ledger.DecodeEntry(b)
 	})
 }

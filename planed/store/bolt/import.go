@@ -16,8 +16,8 @@ func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.
 			if t.Bucket(bucketMachine).Get([]byte(r.ID)) != nil {
 				return store.ErrExists
 			}
-			s.putNew(t, r)
+			t.AddMachine(r)
 		}
-		return t.append(events...)
+		return t.Append(events...)
 	})
 }

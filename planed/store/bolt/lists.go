@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/index"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 func (s *Store) query(sel store.Selection) index.Query {
@@ -67,7 +68,7 @@ func (s *Store) rowsAt(places []wire.MachinePlace) ([]*machine.Row, error) {
 			if k == nil || string(k) != p.ID {
 				continue
 			}
-			r, slot, err := decode(p.ID, v)
+			r, slot, err := ledger.DecodeMachine(p.ID, v)
 			if err != nil {
 				return err
 			}

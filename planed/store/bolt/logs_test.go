@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
 )
 
@@ -34,7 +35,7 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		}
 		return a.Row.ID
 	}
-	ok(s.do(ctx, func(t *tx) error { return t.did(t.Bucket(bucketLogText).SetSequence(store.MaxLogBytes - 3)) })) // room for one log
+	ok(s.do(ctx, func(t *tx) error { return t.did(t.Bucket([]byte(ledger.LogTexts)).SetSequence(store.MaxLogBytes - 3)) })) // room for one log
 	first := upload(nil)
 	upload(store.ErrLogsFull)
 	_, err := s.Edit(ctx, first, store.Change{By: storetest.Owner, At: now, Delete: true})

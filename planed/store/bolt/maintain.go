@@ -3,7 +3,6 @@ package bolt
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -12,16 +11,17 @@ import (
 
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // Stats implements store.Maintenance.
 func (s *Store) Stats() store.Stats {
 	st := store.Stats{Machines: s.CountMachines(), Tombstones: int(s.tombstones.Load()), Queued: len(s.queue),
 		AuditEntries: s.entries.Load(), AuditBytes: max(0, s.logged.Load())}
-	s.people.mu.RLock()
-	st.Persons, st.Tokens = len(s.people.persons), len(s.people.tokens)
-	s.people.mu.RUnlock()
-	s.db.View(func(t *bbolt.Tx) error { st.SizeBytes = t.Size(); return nil })
+	s.db.View(func(t *bbolt.Tx) error {
+		st.SizeBytes, st.Persons, st.Tokens = t.Size(), t.Bucket(bucketPerson).Stats().KeyN, t.Bucket(bucketToken).Stats().KeyN
+		return nil
+	})
 	s.status.Lock()
 	st.WriteError, st.LastFlush = s.status.writeError, s.status.lastFlush
 	s.status.Unlock()
@@ -86,7 +86,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			e, err := decodeEntry(v)
+			e, err := ledger.DecodeEntry(v)
 			if err != nil {
 				say("audit: %s", err)
 				return nil
@@ -102,7 +102,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		if err != nil {
 			return err
 		}
-		if err := verifyOrders(ctx, t, say); err != nil {
+		if err := ledger.VerifyOrders(ctx, s.reader(t), say); err != nil {
 			return err
 		}
 		return verifyMachines(ctx, t, say)
@@ -121,7 +121,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 			return err
 		}
 		id := string(k)
-		r, index, err := decode(id, v)
+		r, index, err := ledger.DecodeMachine(id, v)
 		if err != nil {
 			say("machine: %s", err)
 			return nil
@@ -151,22 +151,11 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 	return nil
 }
 
-// expiredTokensFor is how long expired tokens stay in the list, so that their owners can see
-// why a script stopped working.
-const expiredTokensFor = 30 * 24 * time.Hour
-
 // prune removes expired sessions, invitations, tokens and logs, and tombstones whose credential
 // has not been presented for a long time.
 func (s *Store) prune(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
 		gone, err := s.forgotten(t, now)
-		if err != nil {
-			return err
-		}
-		err = errors.Join(s.pruneEnrollments(t, now), t.pruneLogs(now),
-			delWhere(t, bucketSession, func(r sessionRecord) bool { return !now.Before(r.ExpiresAt) }),
-			delWhere(t, bucketToken, func(r tokenRecord) bool { return now.Sub(r.ExpiresAt) >= expiredTokensFor }),
-			delWhere(t, bucketInvitation, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))
 		if err != nil {
 			return err
 		}
@@ -176,9 +165,10 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 			// check can still write to its slot.
 			t.after = append(t.after, func() { s.cool(id); s.tombstones.Add(-1) })
 		}
-		t.after = append(t.after, func() { s.people.expire(now) })
 		return nil
 	})
+	s.waiting.expire(now)
+	s.Expire(ctx, now)
 }
 
 func (s *Store) forgotten(t *tx, now time.Time) ([]string, error) {
@@ -189,7 +179,7 @@ func (s *Store) forgotten(t *tx, now time.Time) ([]string, error) {
 		if !bytes.Contains(v, []byte(`"deleted_at"`)) {
 			return nil
 		}
-		r, index, err := decode(string(k), v)
+		r, index, err := ledger.DecodeMachine(string(k), v)
 		if err != nil || r.Deleted == nil {
 			return err
 		}

@@ -2,139 +2,14 @@ package bolt
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
-	"go.etcd.io/bbolt"
-
-	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/planed/audit"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
-
-// rotationRecord is the stored form of a rotation.State.
-type rotationRecord struct {
-	Version int64      `json:"version"`
-	Digest  hexDigest  `json:"digest,omitzero"`
-	Second  int64      `json:"second,omitempty"`
-	SDigest hexDigest  `json:"second_digest,omitzero"`
-	High    int64      `json:"high"`
-	Run     *runRecord `json:"run,omitempty"`
-	Signed  signed     `json:"signed,omitzero"`
-}
-
-// signed is the stored form of a rotation.Signed.
-type signed struct {
-	Statement string `json:"statement"`
-	Signature string `json:"signature"`
-}
-
-type runRecord struct {
-	From       int64     `json:"from"`
-	To         int64     `json:"to"`
-	FromDigest hexDigest `json:"from_digest,omitzero"`
-	ToDigest   hexDigest `json:"to_digest,omitzero"`
-	Step       string    `json:"step"`
-	Back       bool      `json:"back,omitempty"`
-	Aborted    bool      `json:"aborted,omitempty"`
-	Drill      bool      `json:"drill,omitempty"`
-	Until      time.Time `json:"until,omitzero"`
-	By         string    `json:"by"`
-	StartedAt  time.Time `json:"started_at"`
-	StepAt     time.Time `json:"step_at"`
-	ProvedAt   time.Time `json:"proved_at,omitzero"`
-	EndedAt    time.Time `json:"ended_at,omitzero"`
-	Outcome    string    `json:"outcome,omitempty"`
-	Leave      []string  `json:"leave,omitempty"`
-	Missed     []string  `json:"missed,omitempty"`
-	FromSigned signed    `json:"from_signed,omitzero"`
-	ToSigned   signed    `json:"to_signed,omitzero"`
-}
-
-func encodeRotation(s *rotation.State) []byte {
-	rec := rotationRecord{Version: s.Version, Digest: hexDigest(s.Digest), Second: s.Second, SDigest: hexDigest(s.SecondDigest), High: s.High,
-		Signed: signed(s.Signed)}
-	if r := s.Run; r != nil {
-		rec.Run = &runRecord{From: r.From, To: r.To, FromDigest: hexDigest(r.FromDigest), ToDigest: hexDigest(r.ToDigest), Step: r.Step,
-			Back: r.Back, Aborted: r.Aborted, Drill: r.Drill, Until: utc(r.Until), By: r.By, StartedAt: utc(r.StartedAt), StepAt: utc(r.StepAt),
-			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
-			FromSigned: signed(r.FromSigned), ToSigned: signed(r.ToSigned)}
-	}
-	return mustJSON(rec)
-}
-
-// utc returns the time as records store it: in UTC and without a monotonic reading.
-func utc(t time.Time) time.Time {
-	if t.IsZero() {
-		return time.Time{}
-	}
-	return t.UTC().Round(0)
-}
-
-func decodeRotation(kind string, b []byte) (rotation.State, error) {
-	s := rotation.State{Kind: kind}
-	if b == nil {
-		return s, nil
-	}
-	var rec rotationRecord
-	if err := json.Unmarshal(b, &rec); err != nil {
-		return s, fmt.Errorf("cannot read the state of the %s rotation: %s", kind, err)
-	}
-	s.Version, s.Digest, s.High = rec.Version, secret.Digest(rec.Digest), rec.High
-	s.Second, s.SecondDigest, s.Signed = rec.Second, secret.Digest(rec.SDigest), rotation.Signed(rec.Signed)
-	if r := rec.Run; r != nil {
-		s.Run = &rotation.Run{From: r.From, To: r.To, FromDigest: secret.Digest(r.FromDigest), ToDigest: secret.Digest(r.ToDigest), Step: r.Step,
-			Back: r.Back, Aborted: r.Aborted, Drill: r.Drill, Until: r.Until, By: r.By, StartedAt: r.StartedAt, StepAt: r.StepAt,
-			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
-			FromSigned: rotation.Signed(r.FromSigned), ToSigned: rotation.Signed(r.ToSigned)}
-	}
-	return s, nil
-}
-
-// RotationState returns the rotation state for one kind of material.
-func (s *Store) RotationState(_ context.Context, kind string) (st rotation.State, err error) {
-	err = s.db.View(func(t *bbolt.Tx) error {
-		st, err = decodeRotation(kind, t.Bucket(bucketRotation).Get([]byte(kind)))
-		return err
-	})
-	return st, err
-}
-
-// Steer changes the rotation state for one kind of material. If a different version starts to retire as a
-// result, Steer resets the use counts.
-func (s *Store) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
-	return doFor(ctx, s, func(t *tx) (st rotation.State, err error) {
-		if err := t.live(session); err != nil {
-			return st, err
-		}
-		old := t.Bucket(bucketRotation).Get([]byte(kind))
-		if st, err = decodeRotation(kind, old); err != nil {
-			return st, err
-		}
-		retiring := st.Retiring()
-		events, err := f(&st)
-		if err != nil {
-			return st, err
-		}
-		b := encodeRotation(&st)
-		if string(b) == string(old) {
-			return st, nil
-		}
-		t.put(bucketRotation, []byte(kind), b)
-		if now := st.Retiring(); now != retiring && now != 0 {
-			if err := s.usesOf(kind).reset(t); err != nil {
-				return st, err
-			}
-		}
-		return st, t.append(events...)
-	})
-}
 
 // Tally counts how many machines have moved to the target version and how many are behind, ignoring deleted
 // ones. It locks one shard at a time, for microseconds.
@@ -145,28 +20,10 @@ func (s *Store) Tally(kind string, here func(int64) bool, left func(string) bool
 		sh.mu.Lock()
 		for k, at := range sh.at {
 			h := &sh.slabs[at/perSlab][at%perSlab]
-			if h.cred.Deleted {
+			if h.Credential.Deleted {
 				continue
 			}
-			n.All++
-			u := uses.of(h.index)
-			n.Uses += u.Count
-			moved := here(h.holds(kind))
-			if moved {
-				n.Moved++
-			}
-			if (!moved || u.Count > 0) && left(idOf(k)) {
-				if !moved {
-					n.Left++
-				}
-				continue
-			}
-			if !moved {
-				n.Behind++
-			}
-			if u.Last.After(n.Last) {
-				n.Last = u.Last
-			}
+			ledger.Count(&n, here(h.Holds(kind)), uses.of(h.index), func() bool { return left(idOf(k)) })
 		}
 		sh.mu.Unlock()
 	}
@@ -196,54 +53,6 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 // Since returns when the file was opened. Earlier uses that were not flushed are
 // lost.
 func (s *Store) Since() time.Time { return s.Epoch().Opened }
-
-// Material verifies the credential of a machine that fetches material.
-func (s *Store) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error) {
-	// Two cases need no transaction: a wrong credential, which anybody can send, and a current
-	// credential that was used before, because the row does not change.
-	if standing, done, err := s.authenticate(id, presented, now, gap); done || err != nil {
-		return standing, err
-	}
-	return doFor(ctx, s, func(t *tx) (identity.Standing, error) {
-		_, standing, err := s.use(t, id, presented, now)
-		return standing, err
-	})
-}
-
-// use records that a machine presented this proof, in a request that changes nothing else in its
-// row. If there is no such machine, the row is nil.
-func (s *Store) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, identity.Standing, error) {
-	r, index, err := t.machine(id)
-	if errors.Is(err, store.ErrNotFound) {
-		return nil, presented.Judge(&identity.Nobody), nil
-	}
-	if err != nil {
-		return nil, identity.Unknown, err
-	}
-	standing, events, changed := r.Use(presented, now)
-	if !changed {
-		return r, standing, nil
-	}
-	t.put(bucketMachine, []byte(id), encode(r, index))
-	t.after = append(t.after, func() { s.warm(r, index) })
-	return r, standing, t.append(events...)
-}
-
-// authenticate verifies a machine's credential against the in-memory copy, and charges the machine for a read.
-// If done is true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Store) authenticate(id string, presented machine.Proof, now time.Time, gap time.Duration) (standing identity.Standing, done bool, err error) {
-	sh, h := s.hot(id)
-	defer sh.mu.Unlock()
-	if h == nil {
-		return presented.Judge(&identity.Nobody), true, nil
-	}
-	standing = presented.Judge(&h.cred)
-	if standing != identity.Current && standing != identity.Next {
-		s.refused(h, standing, now)
-		return standing, true, nil
-	}
-	return standing, standing == identity.Current && h.cred.Proven, h.pay(machine.PriceRead, standing, gap, now)
-}
 
 // replicas are the running planes that use this store. Only one plane can open the
 // file, so its reports are kept in memory only.

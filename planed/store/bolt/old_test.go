@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // old unpacks a store that an old planed wrote.
@@ -157,7 +158,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 // The JSON field names in a record are part of format 4. Told uses types of
 // core/wire, so a change there must not lose what old files contain.
 func TestFormat4RecordKeepsReports(t *testing.T) {
-	r, _, err := decode("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", []byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
+	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", []byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
 		"told":{"instance":"a","seq":9,"body":"AQAAAAAAAAAAAAAAAAAAAA==","said":"stopping","reason":"update","since":"2026-01-02T03:10:00.123456789Z","boot":"b","version":"1.4.0","os":"linux",
 		"arch":"amd64","scope":"user","service_manager":"systemd","blockers":[{"code":"clock_skew","severity":"warn","detail":"d","remedy":"r","since":"2026-01-02T03:11:00.5Z"}],
 		"probed_at":"2026-01-02T03:12:00Z"},"held":{"url":2,"trust":1}}`))

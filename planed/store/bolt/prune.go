@@ -4,13 +4,13 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
-	"strconv"
 
 	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // The oldest audit entries can be removed. The first transaction removes nothing. It only records the removal
@@ -31,21 +31,17 @@ var (
 
 // PruneAudit implements store.Auditor.
 func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
-	first, err := doFor(ctx, s, func(t *tx) (uint64, error) {
+	first, err := ledger.Result(ctx, s.do, func(t *tx) (uint64, error) {
 		first := firstEntry(t.Tx)
 		if p.Through.Seq < first {
 			return first, nil
 		}
-		v := t.Bucket(bucketAudit).Get(seqKey(p.Through.Seq))
-		if v == nil || p.From > first {
-			return 0, store.ErrAuditCopy
-		}
-		if e, err := decodeEntry(v); err != nil || e.Hash != p.Through.Hash {
-			return 0, store.ErrAuditCopy
+		event, err := ledger.Pruning(p, first, t.Bucket(bucketAudit).Get(ledger.SeqKey(p.Through.Seq)))
+		if err != nil {
+			return 0, err
 		}
 		t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
-		return first, t.append(audit.Event{At: p.At, Actor: p.Actor, Action: wire.ActionAuditPrune, Subject: "plane",
-			Detail: map[string]string{"through": strconv.FormatUint(p.Through.Seq, 10), "hash": p.Through.Hash}})
+		return first, t.Append(event)
 	})
 	if err != nil || p.Through.Seq < first {
 		return 0, err
@@ -62,16 +58,18 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 // pruneAudit removes the entries with sequence numbers in the range [from, to].
 func (t *tx) pruneAudit(from, to uint64) error {
 	entries := t.Bucket(bucketAudit)
-	last, err := decodeEntry(entries.Get(seqKey(to)))
+	last, err := ledger.DecodeEntry(entries.Get(ledger.SeqKey(to)))
 	if err != nil {
 		return err
 	}
 	for seq := from; seq <= to; seq++ {
 		t.entries--
-		t.logged -= int64(len(entries.Get(seqKey(seq))))
-		t.del(bucketAudit, seqKey(seq))
+		t.logged -= int64(len(entries.Get(ledger.SeqKey(seq))))
+		t.del(bucketAudit, ledger.SeqKey(seq))
 	}
-	t.put(bucketMeta, metaPruned, mustJSON(audit.Head(last)))
+	head, err := json.Marshal(audit.Head(last))
+	t.did(err)
+	t.put(bucketMeta, metaPruned, head)
 	return t.putLogged()
 }
 
@@ -115,7 +113,7 @@ func loadLogged(t *bbolt.Tx, head uint64) (entries, size int64) {
 	}
 	step := max(1, (head+1-from)/1000)
 	for seq := from; seq <= head; seq += step {
-		size += int64(len(t.Bucket(bucketAudit).Get(seqKey(seq)))) * int64(min(step, head+1-seq))
+		size += int64(len(t.Bucket(bucketAudit).Get(ledger.SeqKey(seq)))) * int64(min(step, head+1-seq))
 	}
 	return int64(head + 1 - first), size
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // key is a machine ID without its prefix.
@@ -25,31 +25,10 @@ func keyOf(id string) (k key, ok bool) {
 
 func idOf(k key) string { return wire.MachineIDPrefix + string(k[:]) }
 
-// hot holds the parts of a row that a plain check needs. It takes about 300 bytes and contains no pointers, so
-// that a hundred thousand of them cost the garbage collector nothing.
+// hot is the copy of a row in memory.
 type hot struct {
-	cred     identity.Row
-	body     [16]byte
-	instance [32]byte // instance ID of the agentd run, padded with zeros
-	logs     int64    // time of the open request in Unix milliseconds, or 0; likewise rotate and probe
-	rotate   int64
-	probe    int64
-	staged   int64 // when the next generation was staged, or 0
-	behind   int64 // when a superseded secret was last presented
-	barred   int64 // when a secret was last presented in place of a required certificate
-	until    int64 // when the latest certificate expires; 0 without mutual TLS
-	sequence machine.Sequence
-	lines    machine.Lines
-	meter    machine.Meter
-	uploads  machine.Meter
-	gate     int64 // version of the gate token that was last presented
-	url      int32 // versions of the URL and the trust roots that the machine reported
-	trust    int32
-	logLines int32
-	index    uint32 // the machine's slot in Store.pages
-	said     bool
-	two      bool // the row's CloneSuspected
-	orders   queued
+	ledger.Hot
+	index uint32 // the machine's slot in Store.pages
 }
 
 const (
@@ -120,45 +99,9 @@ func (s *Store) warm(r *machine.Row, index uint32) {
 	if h == nil {
 		h = sh.add(k)
 		h.index = index
-		h.sequence.Late(r.Told.Instance, r.Told.Seq)
+		h.Sequence.Late(r.Told.Instance, r.Told.Seq)
 	}
-	h.cred = r.Credential
-	h.body = r.Told.Digest
-	h.instance = padded(r.Told.Instance)
-	h.said = r.Told.Said != ""
-	if h.two && !r.CloneSuspected {
-		h.lines = machine.Lines{}
-	}
-	h.two = r.CloneSuspected
-	h.logs, h.rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
-	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
-	h.staged = milli(r.StagedAt)
-	h.gate, h.url, h.trust = r.Gate, int32(r.Held.URL), int32(r.Held.Trust)
-	h.until = 0
-	if r.Credential.Keys.Mtls && r.Deleted == nil {
-		h.until = milli(r.CertifiedTo)
-	}
-}
-
-// refused records when a machine presented an old secret, or a secret instead of
-// the required certificate. The caller holds the shard's lock.
-func (s *Store) refused(h *hot, standing identity.Standing, at time.Time) {
-	switch standing {
-	case identity.Revoked:
-		s.heard(h.index, at) // prune() keeps a tombstone while the deleted machine still sends checks
-	case identity.Behind:
-		h.behind = milli(at)
-	case identity.Barred:
-		h.barred = milli(at)
-	}
-}
-
-func (s *Store) refusedByID(id string, standing identity.Standing, at time.Time) {
-	sh, h := s.hot(id)
-	defer sh.mu.Unlock()
-	if h != nil {
-		s.refused(h, standing, at)
-	}
+	h.Warm(r)
 }
 
 // Rotations counts the pending rotations. It locks one shard at a time, for
@@ -169,13 +112,13 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 		sh.mu.Lock()
 		for _, at := range sh.at {
 			h := &sh.slabs[at/perSlab][at%perSlab]
-			since := h.rotate
-			if h.rotate != 0 {
+			since := h.Rotate
+			if h.Rotate != 0 {
 				n.Requested++
 			}
-			if h.staged != 0 {
+			if h.Staged != 0 {
 				n.Staged++
-				since = h.staged
+				since = h.Staged
 			}
 			if since != 0 && p.Stuck(time.UnixMilli(since), s.lastHeard(h.index)) {
 				n.Stuck++
@@ -194,10 +137,10 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certif
 		sh.mu.Lock()
 		for _, at := range sh.at {
 			h := &sh.slabs[at/perSlab][at%perSlab]
-			if h.until == 0 {
+			if h.Until == 0 {
 				continue
 			}
-			left := max(0, time.UnixMilli(h.until).Sub(now))
+			left := max(0, time.UnixMilli(h.Until).Sub(now))
 			out.Machines++
 			out.LeftS += left.Seconds()
 			for j, bound := range within {
@@ -209,11 +152,6 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certif
 		sh.mu.Unlock()
 	}
 	return out
-}
-
-func padded(instance string) (p [32]byte) {
-	copy(p[:], instance)
-	return p
 }
 
 // cool removes a dropped tombstone from memory.
@@ -229,38 +167,6 @@ func (s *Store) cool(id string) {
 		delete(sh.at, k)
 		sh.free = append(sh.free, n)
 	}
-}
-
-// holds returns the version of the given material that the machine last presented.
-func (h *hot) holds(kind string) int64 {
-	switch kind {
-	case wire.MaterialURL:
-		return int64(h.url)
-	case wire.MaterialTrust:
-		return int64(h.trust)
-	}
-	return h.gate
-}
-
-func milli(t time.Time) int64 {
-	if t.IsZero() {
-		return 0
-	}
-	return t.UnixMilli()
-}
-
-func (h *hot) asked() machine.Asked {
-	var a machine.Asked
-	if h.logs != 0 {
-		a.Logs, a.LogLines = time.UnixMilli(h.logs).UTC(), int(h.logLines)
-	}
-	if h.probe != 0 {
-		a.Probe = time.UnixMilli(h.probe).UTC()
-	}
-	if h.rotate != 0 {
-		a.Rotate = time.UnixMilli(h.rotate).UTC()
-	}
-	return a
 }
 
 // perPage is how many check times fit on one page of the file, leaving room for the headers.

@@ -10,9 +10,9 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // The type uses tracks which clients still present the retiring version of one kind of material. Counting
@@ -40,16 +40,12 @@ type usePage struct {
 // page number.
 const callerKey = "path:"
 
-// kinds are the kinds of material whose uses are counted. The gate token must be
-// first, because its keys have no prefix.
-var kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
-
-func (s *Store) usesOf(kind string) *uses { return &s.uses[max(0, slices.Index(kinds, kind))] }
+func (s *Store) usesOf(kind string) *uses { return &s.uses[max(0, slices.Index(ledger.Kinds, kind))] }
 
 func (s *Store) initUses() {
 	for i := range s.uses {
 		if i > 0 {
-			s.uses[i].prefix = kinds[i] + ":"
+			s.uses[i].prefix = ledger.Kinds[i] + ":"
 		}
 	}
 }

@@ -2,7 +2,6 @@ package bolt
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -10,10 +9,10 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 const (
@@ -35,6 +34,8 @@ type op struct {
 // tx is a write transaction that several operations share.
 type tx struct {
 	*bbolt.Tx
+	s     *Store
+	slot  uint32   // index of the row that Machine read last
 	wrote bool     // whether the current operation has written
 	err   error    // the current operation's first write error
 	after []func() // functions that update the copy in memory after the commit
@@ -50,7 +51,7 @@ type tx struct {
 	held map[string]int64 // change in the total size of each submitter's unfinished orders
 }
 
-// put writes a record. Like del() and append(), it returns the first error of the operation.
+// put writes a record. Like del() and Append(), it returns the first error of the operation.
 // Callers can ignore this error, because attempt() checks it too.
 func (t *tx) put(bucket, k, v []byte) error {
 	return t.did(t.Bucket(bucket).Put(k, v))
@@ -77,13 +78,14 @@ func (t *tx) inMemory(mu sync.Locker, update func()) {
 	})
 }
 
-func (t *tx) append(events ...audit.Event) error {
+// Append implements ledger.Tx.
+func (t *tx) Append(events ...audit.Event) error {
 	// Entries are only appended, so pages can be filled completely.
 	t.Bucket(bucketAudit).FillPercent = 1
 	for _, e := range events {
 		entry := audit.Link(t.head, e)
-		v := mustJSON(entry)
-		t.put(bucketAudit, seqKey(entry.Seq), v)
+		v := ledger.EncodeEntry(entry)
+		t.put(bucketAudit, ledger.SeqKey(entry.Seq), v)
 		t.head = audit.Head(entry)
 		t.times.note(entry.Seq, entry.At.Time)
 		t.entries++
@@ -95,43 +97,12 @@ func (t *tx) append(events ...audit.Event) error {
 	return t.err
 }
 
-func seqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
-
 // do passes an operation to the writer and waits until it is durable or refused. If the wait times out, the
 // operation may still run later.
 func (s *Store) do(ctx context.Context, run func(t *tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, waitFor)
 	defer cancel()
 	return s.submit(ctx, run)
-}
-
-// doFor is like do, for an operation with a result. The result goes through a channel, because the
-// operation can still run after ctx ended.
-func doFor[T any](ctx context.Context, s *Store, run func(t *tx) (T, error)) (result T, err error) {
-	out := make(chan T, 1)
-	err = s.do(ctx, func(t *tx) error {
-		select { // if the operation runs again, replace its earlier result
-		case <-out:
-		default:
-		}
-		v, err := run(t)
-		out <- v
-		return err
-	})
-	if err == nil {
-		result = <-out
-	}
-	return result, err
-}
-
-// doAs is like do, but first checks that the caller's session or token is still valid.
-func (s *Store) doAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
-	return s.do(ctx, func(t *tx) error {
-		if err := t.live(session); err != nil {
-			return err
-		}
-		return run(t)
-	})
 }
 
 func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
@@ -205,7 +176,7 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 		s.setWriteError(err)
 		return false, storageError(err)
 	}
-	t := &tx{Tx: raw, head: s.head, times: s.times, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
+	t := &tx{Tx: raw, s: s, head: s.head, times: s.times, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue

@@ -1,4 +1,4 @@
-package bolt
+package ledger
 
 import (
 	"encoding/json"
@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/quickjson"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 )
@@ -22,10 +23,10 @@ func (d *hexDigest) UnmarshalText(b []byte) error {
 	return err
 }
 
-// record is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why Open
-// refuses a store in a newer format.
+// record is the stored form of a machine's row. Rewriting a record drops unknown fields, which is why a store
+// refuses data in a newer format.
 type record struct {
-	Index        uint32            `json:"index"` // the machine's slot in Store.pages
+	Index        uint32            `json:"index"` // the machine's slot in a bbolt store
 	Owner        string            `json:"owner"`
 	Name         string            `json:"name,omitempty"`
 	NamedBy      string            `json:"named_by,omitempty"`
@@ -62,7 +63,8 @@ type credential struct {
 	CertifiedTo time.Time `json:"certified_to,omitzero"`
 }
 
-func encode(r *machine.Row, index uint32) []byte {
+// EncodeMachine returns the record of a row. index is the slot of the machine in a bbolt store, and otherwise 0.
+func EncodeMachine(r *machine.Row, index uint32) []byte {
 	k := &r.Credential.Keys
 	rec := record{
 		Index: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
@@ -88,7 +90,8 @@ func encode(r *machine.Row, index uint32) []byte {
 	return mustJSON(rec)
 }
 
-func decode(id string, b []byte) (*machine.Row, uint32, error) {
+// DecodeMachine reads what EncodeMachine wrote.
+func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	var rec record
 	if err := quickjson.Decode(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
@@ -131,3 +134,15 @@ func mustJSON(v any) []byte {
 	}
 	return b
 }
+
+// DecodeEntry reads the record of an audit entry.
+func DecodeEntry(b []byte) (wire.AuditEntry, error) {
+	var e wire.AuditEntry
+	if err := quickjson.Decode(b, &e); err != nil {
+		return e, fmt.Errorf("cannot read an audit entry: %s", err)
+	}
+	return e, nil
+}
+
+// EncodeEntry returns the record of an audit entry.
+func EncodeEntry(e wire.AuditEntry) []byte { return mustJSON(e) }

@@ -1,7 +1,6 @@
-package bolt
+package ledger
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -10,9 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/bbolt"
-
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
@@ -22,7 +18,7 @@ import (
 
 // receives returns an error if the person cannot own a machine.
 func (t *tx) receives(name string) error {
-	p, ok, err := get[personRecord](t.Tx, bucketPerson, name)
+	p, ok, err := get[personRecord](t.Tx, Persons, name)
 	switch {
 	case err != nil:
 		return err
@@ -35,10 +31,10 @@ func (t *tx) receives(name string) error {
 }
 
 // Persons lists persons and invitations.
-func (s *Store) Persons(_ context.Context, now time.Time) (all []store.PersonInfo, waiting []store.Invited, err error) {
-	err = s.db.View(func(t *bbolt.Tx) error {
+func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.PersonInfo, waiting []store.Invited, err error) {
+	err = s.backend.View(ctx, func(t Reader) error {
 		at := map[string]int{}
-		err := each(t, bucketPerson, func(k string, r personRecord) error {
+		err := each(t, Persons, func(k string, r personRecord) error {
 			at[k] = len(all)
 			all = append(all, store.PersonInfo{Person: r.person(k)})
 			return nil
@@ -51,7 +47,7 @@ func (s *Store) Persons(_ context.Context, now time.Time) (all []store.PersonInf
 				f(&all[i])
 			}
 		}
-		err = each(t, bucketKey, func(k string, r keyRecord) error {
+		err = each(t, Keys, func(k string, r keyRecord) error {
 			of(r.Person, func(p *store.PersonInfo) {
 				p.Keys = append(p.Keys, r.key(k))
 			})
@@ -60,7 +56,7 @@ func (s *Store) Persons(_ context.Context, now time.Time) (all []store.PersonInf
 		if err != nil {
 			return err
 		}
-		err = each(t, bucketSession, func(_ string, r sessionRecord) error {
+		err = each(t, Sessions, func(_ string, r sessionRecord) error {
 			ended, err := loginEnded(t, r)
 			if err == nil && !ended && now.Before(r.ExpiresAt) && r.Kind != kindLink {
 				of(r.Person, func(p *store.PersonInfo) { p.Sessions++ })
@@ -70,14 +66,14 @@ func (s *Store) Persons(_ context.Context, now time.Time) (all []store.PersonInf
 		if err != nil {
 			return err
 		}
-		err = each(t, bucketToken, func(_ string, r tokenRecord) error {
+		err = each(t, Tokens, func(_ string, r tokenRecord) error {
 			of(r.Owner, func(p *store.PersonInfo) { p.Tokens = append(p.Tokens, r.Name) })
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		return each(t, bucketInvitation, func(_ string, r invitationRecord) error {
+		return each(t, Invitations, func(_ string, r invitationRecord) error {
 			if now.Before(r.ExpiresAt) {
 				waiting = append(waiting, store.Invited{Person: r.Person, Role: r.Role, By: r.By, ExpiresAt: r.ExpiresAt})
 			}
@@ -92,7 +88,7 @@ func (s *Store) Persons(_ context.Context, now time.Time) (all []store.PersonInf
 }
 
 // ChangePerson applies a change to a person.
-func (s *Store) ChangePerson(ctx context.Context, c store.PersonChange) (store.PersonChanged, error) {
+func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.PersonChanged, error) {
 	out, err := doFor(ctx, s, func(t *tx) (out store.PersonChanged, err error) {
 		err = s.changePerson(t, c, &out)
 		return out, err
@@ -116,7 +112,7 @@ func lockedOut(c store.PersonChange) func(*order.Order) []audit.Event {
 	return func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, c.By.Actor, c.At) }
 }
 
-func (s *Store) changePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
 	if err := t.live(c.By.Session); err != nil {
 		return err
 	}
@@ -127,7 +123,7 @@ func (s *Store) changePerson(t *tx, c store.PersonChange, out *store.PersonChang
 	if err := t.vouchedFor(c); err != nil {
 		return err
 	}
-	p, ok, err := get[personRecord](t.Tx, bucketPerson, c.Name)
+	p, ok, err := get[personRecord](t.Tx, Persons, c.Name)
 	if err != nil {
 		return err
 	}
@@ -166,7 +162,7 @@ type change store.PersonChange
 // guarded returns store.ErrLastOwner if no owner could log in without the given person and keys.
 func (t *tx) guarded(without string, keys ...string) error {
 	keyed := map[string]bool{}
-	err := each(t.Tx, bucketKey, func(k string, r keyRecord) error {
+	err := each(t.Tx, Keys, func(k string, r keyRecord) error {
 		if !slices.Contains(keys, k) {
 			keyed[r.Person] = true
 		}
@@ -176,7 +172,7 @@ func (t *tx) guarded(without string, keys ...string) error {
 		return err
 	}
 	left := false
-	err = each(t.Tx, bucketPerson, func(k string, r personRecord) error {
+	err = each(t.Tx, Persons, func(k string, r personRecord) error {
 		left = left || k != without && r.Role == wire.RoleOwner && !r.locked() && keyed[k]
 		return nil
 	})
@@ -186,7 +182,7 @@ func (t *tx) guarded(without string, keys ...string) error {
 	return err
 }
 
-func (s *Store) lock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+func (s *Ledger) lock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
 	if p.locked() {
 		return nil
 	}
@@ -197,7 +193,7 @@ func (s *Store) lock(t *tx, c store.PersonChange, p personRecord, out *store.Per
 }
 
 // lockNow is like lock, but does not check that another owner can log in.
-func (s *Store) lockNow(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
 	e, err := t.endings(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
@@ -207,20 +203,17 @@ func (s *Store) lockNow(t *tx, c store.PersonChange, p personRecord, out *store.
 		return err
 	}
 	p.LockedAt, p.LockedBy = c.At.UTC(), c.By.Actor
-	t.put(bucketPerson, []byte(c.Name), mustJSON(p))
+	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	*out = e.changed()
-	t.inMemory(&s.people.mu, func() {
-		s.people.persons[c.Name] = p
-	})
 	out.Distrusted = fingerprints(keys)
 	return s.end(t, c, e, "person.lock")
 }
 
 // lockOthers makes sure that no owner can log in without the invitation. It locks
 // all other owners and removes the keys of the invited person.
-func (s *Store) lockOthers(t *tx, i store.Invitation) error {
+func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	owners := map[string]personRecord{}
-	err := each(t.Tx, bucketPerson, func(name string, r personRecord) error {
+	err := each(t.Tx, Persons, func(name string, r personRecord) error {
 		if r.Role == wire.RoleOwner || name == i.Person {
 			owners[name] = r
 		}
@@ -262,7 +255,7 @@ func (s *Store) lockOthers(t *tx, i store.Invitation) error {
 // unlock lets a person log in again. If c.Since is set, it first removes the keys that were added after that
 // time. It also ends the tokens that were created after that time, and all invitations for the person or by the
 // person. For a locked person, the lock has already ended all tokens and invitations.
-func (s *Store) unlock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
 	var gone []string
 	if !c.Since.IsZero() {
 		var err error
@@ -285,7 +278,7 @@ func (s *Store) unlock(t *tx, c store.PersonChange, p personRecord, out *store.P
 	if !p.locked() && c.Since.IsZero() {
 		return nil
 	}
-	t.del(bucketGuess, []byte(c.Name)) // forget the wrong codes, because a thief may have entered them
+	t.Delete(Guesses, []byte(c.Name)) // forget the wrong codes, because a thief may have entered them
 	if !p.locked() {
 		e, err := t.endings(c.Name, "", true, c.Since)
 		if err != nil {
@@ -299,22 +292,19 @@ func (s *Store) unlock(t *tx, c store.PersonChange, p personRecord, out *store.P
 		return s.end(t, c, e, "person.unlock")
 	}
 	p.LockedAt, p.LockedBy = time.Time{}, ""
-	t.put(bucketPerson, []byte(c.Name), mustJSON(p))
+	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	var err error
 	if out.Orders, err = s.endOpen(t, "", waitingOf(c.Name), lockedOut(c)); err != nil {
 		return err
 	}
-	t.inMemory(&s.people.mu, func() {
-		s.people.persons[c.Name] = p
-	})
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.unlock", nil))
 }
 
-func (s *Store) removePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
 	if err := t.guarded(c.Name); err != nil {
 		return err
 	}
-	if owns, err := t.owns(c.Name); err != nil {
+	if owns, err := t.Owns(c.Name); err != nil {
 		return err
 	} else if owns {
 		return store.ErrOwnsMachines
@@ -328,17 +318,14 @@ func (s *Store) removePerson(t *tx, c store.PersonChange, out *store.PersonChang
 		return err
 	}
 	for _, k := range keys {
-		t.del(bucketKey, []byte(k.Fingerprint))
+		t.Delete(Keys, []byte(k.Fingerprint))
 	}
 	// Also forget the removed keys, because another person can get the same name later.
-	if err := delWhere(t, bucketRemovedKey, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
+	if err := delWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
 		return err
 	}
-	t.del(bucketPerson, []byte(c.Name))
+	t.Delete(Persons, []byte(c.Name))
 	*out = e.changed()
-	t.inMemory(&s.people.mu, func() {
-		delete(s.people.persons, c.Name)
-	})
 	out.Distrusted = fingerprints(keys)
 	return s.end(t, c, e, "person.remove")
 }
@@ -351,7 +338,7 @@ func fingerprints(keys []store.Key) (all []string) {
 }
 
 // uninvite voids the invitation for a person who never logged in.
-func (s *Store) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+func (s *Ledger) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged) error {
 	e, err := t.endings(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
@@ -361,21 +348,6 @@ func (s *Store) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged) 
 	}
 	*out = e.changed()
 	return s.end(t, c, e, "person.uninvite")
-}
-
-// owns reports whether a person owns a machine that is not deleted.
-func (t *tx) owns(person string) (bool, error) {
-	hint := []byte(`"owner":` + strconv.Quote(person))
-	found := false
-	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
-		if found || !bytes.Contains(v, hint) {
-			return nil // do not decode this row, because decoding all rows would take the writer too long
-		}
-		r, _, err := decode(string(k), v)
-		found = err == nil && r.Deleted == nil && r.Owner == person
-		return err
-	})
-	return found, err
 }
 
 // endings are the sessions, tokens and invitations that end when a person is locked
@@ -394,7 +366,7 @@ func (e *endings) changed() store.PersonChanged {
 // invitations for or by the person, since an attacker may have created those with a stolen session.
 func (t *tx) endings(person, key string, everything bool, since time.Time) (*endings, error) {
 	e := &endings{}
-	err := each(t.Tx, bucketSession, func(k string, r sessionRecord) error {
+	err := each(t.Tx, Sessions, func(k string, r sessionRecord) error {
 		if r.Person == person && (key == "" || r.Key == key) {
 			e.sessions = append(e.sessions, k)
 		}
@@ -403,7 +375,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 	if err != nil || !everything {
 		return e, err
 	}
-	err = each(t.Tx, bucketToken, func(k string, r tokenRecord) error {
+	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
 		if r.Owner == person && !r.CreatedAt.Before(since) {
 			e.tokens, e.names = append(e.tokens, k), append(e.names, r.Name)
 		}
@@ -413,7 +385,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 		return e, err
 	}
 	slices.Sort(e.names)
-	return e, each(t.Tx, bucketInvitation, func(k string, r invitationRecord) error {
+	return e, each(t.Tx, Invitations, func(k string, r invitationRecord) error {
 		if r.Person == person || r.By == "person:"+person {
 			e.invitations = append(e.invitations, k)
 		}
@@ -422,35 +394,23 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 }
 
 // end deletes the sessions, tokens and invitations in e, and records this in the audit log.
-func (s *Store) end(t *tx, c store.PersonChange, e *endings, action string) error {
+func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) error {
 	detail := map[string]string{}
 	if c.RemoveKey != "" {
 		detail["key"] = c.RemoveKey
 	}
 	for _, part := range []struct {
-		bucket []byte
-		keys   []string
-		name   string
-	}{{bucketSession, e.sessions, "sessions"}, {bucketToken, e.tokens, "tokens"}, {bucketInvitation, e.invitations, "invitations"}} {
+		table Table
+		keys  []string
+		name  string
+	}{{Sessions, e.sessions, "sessions"}, {Tokens, e.tokens, "tokens"}, {Invitations, e.invitations, "invitations"}} {
 		for _, k := range part.keys {
-			t.del(part.bucket, []byte(k))
+			t.Delete(part.table, []byte(k))
 		}
 		if n := len(part.keys); n > 0 {
 			detail[part.name] = strconv.Itoa(n)
 		}
 	}
-	t.inMemory(&s.people.mu, func() {
-		for _, k := range e.sessions {
-			if d, err := secret.ParseDigest(k); err == nil {
-				delete(s.people.sessions, d)
-			}
-		}
-		for _, k := range e.tokens {
-			if d, err := secret.ParseDigest(k); err == nil {
-				delete(s.people.tokens, d)
-			}
-		}
-	})
 	events := []audit.Event{(*change)(&c).event(action, detail)}
 	for _, name := range e.names {
 		events = append(events, audit.Event{At: c.At, Actor: c.By.Actor, Action: "token.delete", Subject: "token:" + name,

@@ -1,11 +1,9 @@
-package bolt
+package ledger
 
 import (
 	"context"
 	"slices"
 	"time"
-
-	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/vouch"
@@ -35,9 +33,9 @@ type removedKeyRecord struct {
 const maxRemovedKeys = 256
 
 // keysOf returns the keys of a person, sorted by fingerprint.
-func keysOf(t *bbolt.Tx, person string) ([]store.Key, error) {
+func keysOf(t Reader, person string) ([]store.Key, error) {
 	var keys []store.Key
-	err := each(t, bucketKey, func(k string, r keyRecord) error {
+	err := each(t, Keys, func(k string, r keyRecord) error {
 		if r.Person == person {
 			keys = append(keys, r.key(k))
 		}
@@ -47,13 +45,13 @@ func keysOf(t *bbolt.Tx, person string) ([]store.Key, error) {
 }
 
 // KeyOwner returns the owner of a key, and the key.
-func (s *Store) KeyOwner(_ context.Context, fingerprint string) (person string, key store.Key, err error) {
-	err = s.db.View(func(t *bbolt.Tx) error {
-		r, ok, err := get[keyRecord](t, bucketKey, fingerprint)
+func (s *Ledger) KeyOwner(ctx context.Context, fingerprint string) (person string, key store.Key, err error) {
+	err = s.backend.View(ctx, func(t Reader) error {
+		r, ok, err := get[keyRecord](t, Keys, fingerprint)
 		if err != nil {
 			return err
 		}
-		p, exists, err := get[personRecord](t, bucketPerson, r.Person)
+		p, exists, err := get[personRecord](t, Persons, r.Person)
 		if err == nil && (!ok || !exists || p.locked()) {
 			err = store.ErrNotFound
 		}
@@ -63,8 +61,8 @@ func (s *Store) KeyOwner(_ context.Context, fingerprint string) (person string, 
 	return person, key, err
 }
 
-func (s *Store) addKey(t *tx, c store.PersonChange) error {
-	r, taken, err := get[keyRecord](t.Tx, bucketKey, c.AddKey.Fingerprint)
+func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
+	r, taken, err := get[keyRecord](t.Tx, Keys, c.AddKey.Fingerprint)
 	switch {
 	case err != nil:
 		return err
@@ -81,14 +79,14 @@ func (s *Store) addKey(t *tx, c store.PersonChange) error {
 		return store.ErrTooManyKeys
 	}
 	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(vouch.Youth).UTC()}
-	t.put(bucketKey, []byte(c.AddKey.Fingerprint), mustJSON(rec))
-	t.del(bucketRemovedKey, []byte(c.AddKey.Fingerprint))
+	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
+	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))
 }
 
 // removeKey removes a key and ends the sessions that it opened.
-func (s *Store) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged) error {
-	r, ok, err := get[keyRecord](t.Tx, bucketKey, c.RemoveKey)
+func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+	r, ok, err := get[keyRecord](t.Tx, Keys, c.RemoveKey)
 	if err != nil {
 		return err
 	}
@@ -103,7 +101,7 @@ func (s *Store) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged)
 }
 
 // dropKey removes c.RemoveKey without further checks.
-func (s *Store) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, error) {
+func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, error) {
 	e, err := t.endings(c.Name, c.RemoveKey, false, time.Time{})
 	if err != nil {
 		return store.PersonChanged{}, err
@@ -111,13 +109,13 @@ func (s *Store) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, error
 	if err := t.rememberRemoved(c); err != nil {
 		return store.PersonChanged{}, err
 	}
-	t.del(bucketKey, []byte(c.RemoveKey))
+	t.Delete(Keys, []byte(c.RemoveKey))
 	return e.changed(), s.end(t, c, e, "person.key_remove")
 }
 
 func (t *tx) rememberRemoved(c store.PersonChange) error {
 	count, oldest, since := 0, "", time.Time{}
-	err := each(t.Tx, bucketRemovedKey, func(k string, r removedKeyRecord) error {
+	err := each(t.Tx, RemovedKeys, func(k string, r removedKeyRecord) error {
 		if r.Person != c.Name {
 			return nil
 		}
@@ -130,9 +128,9 @@ func (t *tx) rememberRemoved(c store.PersonChange) error {
 		return err
 	}
 	if count >= maxRemovedKeys {
-		t.del(bucketRemovedKey, []byte(oldest))
+		t.Delete(RemovedKeys, []byte(oldest))
 	}
-	return t.put(bucketRemovedKey, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
+	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
 }
 
 // addedSince returns the fingerprints of the keys that an unlock removes.

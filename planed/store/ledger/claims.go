@@ -1,11 +1,10 @@
-package bolt
+package ledger
 
 import (
 	"bytes"
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -16,12 +15,12 @@ import (
 )
 
 // ClaimOrder implements store.Orders.
-func (s *Store) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
-	standing, _, err := s.authenticate(req.Machine, req.Presented, req.At, req.Gap)
+func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
+	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
 	if err != nil || !accepted(standing) {
 		return store.OrderOffer{Standing: standing}, err
 	}
-	return doFor(ctx, s, func(t *tx) (out store.OrderOffer, err error) {
+	return doPaid(ctx, s, req, func(t *tx) (out store.OrderOffer, err error) {
 		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
 		out = store.OrderOffer{Standing: standing, Next: order.Every}
 		if err != nil || !accepted(standing) || r.CloneSuspected {
@@ -34,9 +33,9 @@ func (s *Store) ClaimOrder(ctx context.Context, req store.MachineRequest, c orde
 
 func accepted(s identity.Standing) bool { return s == identity.Current || s == identity.Next }
 
-func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
+func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
 	var queue, over []order.Entry
-	err := eachOpen(t.Tx, r.ID, func(_ string, e order.Entry) error {
+	err := EachOpen(t.Tx, r.ID, func(_ string, e order.Entry) error {
 		if !e.Claimed && !req.At.Before(e.ExpiresAt) {
 			over = append(over, e)
 		} else {
@@ -57,7 +56,7 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 			out.Next = order.RetryIn(queue, req.At)
 			break
 		}
-		o, err := orderAt(t.Tx, seqKey(queue[i].Number))
+		o, err := orderAt(t.Tx, SeqKey(queue[i].Number))
 		if err != nil {
 			return err
 		}
@@ -65,7 +64,7 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 		if err != nil {
 			return err
 		}
-		sealed := t.Bucket(bucketSealed).Get(seqKey(o.Number))
+		sealed := t.Get(SealedOrders, SeqKey(o.Number))
 		if code == "" && sealed == nil {
 			// The plane had ended the order and deleted its text. A report from the machine then reopened the
 			// order.
@@ -75,21 +74,21 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 			changed = true
 			events := o.Withdraw(code, "plane", req.At)
 			s.putOrder(t, o)
-			t.append(events...)
+			t.Append(events...)
 			queue = slices.Delete(queue, i, i+1)
 			continue
 		}
 		out.Order, out.Sealed, changed = o, bytes.Clone(sealed), true
 		events := o.Claim(req.At)
 		s.putOrder(t, o)
-		t.append(events...)
+		t.Append(events...)
 		if !queue[i].Claimed {
-			t.after = append(t.after, func() { s.refund(req) })
+			t.refund = true
 		}
 		queue[i].Claimed = true
 		c.Have = append(slices.Clone(c.Have), o.ID)
 		out.More = order.Next(queue, c, req.At) >= 0
-		t.after = append(t.after, func() { s.renew(o.Number, req.At) })
+		t.Renew(o.Number, req.At)
 	}
 	if !changed {
 		return nil
@@ -98,9 +97,9 @@ func (s *Store) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c or
 }
 
 // barred returns a code that says why the order must be withheld from the machine, or "" if it can be
-// delivered.
+// delivered. A planed that predates orders does not cancel them when it locks a person or transfers a machine.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
-	p, ok, err := get[personRecord](t.Tx, bucketPerson, o.Submitter)
+	p, ok, err := get[personRecord](t.Tx, Persons, o.Submitter)
 	switch {
 	case err != nil:
 		return "", err
@@ -112,34 +111,32 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	return "", nil
 }
 
-// renew records when the machine last confirmed that it still holds the order.
-func (s *Store) renew(number uint64, at time.Time) {
-	s.orders.mu.Lock()
-	defer s.orders.mu.Unlock()
-	s.orders.renewed[number] = at
-}
-
-// refund returns the credit that a machine paid for a request that changed an order's state. Such requests need
-// no rate limit: each order changes state only a few times, and the submitters' quotas limit the number of
-// orders.
-func (s *Store) refund(req store.MachineRequest) {
-	if req.Gap <= 0 {
-		return
+// doPaid is like doMachine. If run sets t.refund, the machine gets back the credit that it paid. Requests that
+// change an order's state need no rate limit: each order changes state only a few times, and the submitters'
+// quotas limit the number of orders.
+func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, run func(*tx) (T, error)) (T, error) {
+	var refund bool
+	out, err := doMachine(ctx, s, func(t *tx) (T, error) {
+		out, err := run(t)
+		refund = t.refund
+		return out, err
+	})
+	if err == nil && refund && req.Gap > 0 {
+		s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace { // a lost refund only delays the machine
+			h.meter.Return(machine.PriceRead, req.Gap)
+			return Trace{}
+		})
 	}
-	sh, h := s.hot(req.Machine)
-	defer sh.mu.Unlock()
-	if h != nil {
-		h.meter.Return(machine.PriceRead, req.Gap)
-	}
+	return out, err
 }
 
 // ReportOrder implements store.Orders.
-func (s *Store) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReported, error) {
-	standing, _, err := s.authenticate(req.Machine, req.Presented, req.At, req.Gap)
+func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReported, error) {
+	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
 	if err != nil || !accepted(standing) {
 		return store.OrderReported{Standing: standing}, err
 	}
-	return doFor(ctx, s, func(t *tx) (out store.OrderReported, err error) {
+	return doPaid(ctx, s, req, func(t *tx) (out store.OrderReported, err error) {
 		_, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
 		if err != nil || !accepted(out.Standing) {
 			return out, err
@@ -158,7 +155,7 @@ func (s *Store) ReportOrder(ctx context.Context, req store.MachineRequest, id st
 		}
 		if out.Changed {
 			s.putOrder(t, o)
-			t.append(events...)
+			t.Append(events...)
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}
@@ -167,10 +164,10 @@ func (s *Store) ReportOrder(ctx context.Context, req store.MachineRequest, id st
 			return out, nil
 		}
 		if out.Changed {
-			t.after = append(t.after, func() { s.refund(req) })
+			t.refund = true
 		}
 		if !o.Ended() {
-			t.after = append(t.after, func() { s.renew(o.Number, req.At) })
+			t.Renew(o.Number, req.At)
 		}
 		return out, nil
 	})

@@ -1,4 +1,4 @@
-package bolt
+package ledger
 
 import (
 	"bytes"
@@ -7,8 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"time"
-
-	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -22,19 +20,19 @@ import (
 const orderScan = 4096
 
 // Orders implements store.Orders.
-func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
+func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
 	match := func(o *order.Order) bool {
 		return o.Sees(by) && (f.Machine == "" || o.Machine == f.Machine) && (f.ID == "" || o.ID == f.ID) &&
 			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter) && (!f.Failed || o.Failed(f.Now)) &&
 			(f.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(f.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(f.EndedSince))
 	}
 	if f.Machine != "" && f.ID != "" {
-		err = s.db.View(func(t *bbolt.Tx) error {
+		err = s.backend.View(ctx, func(t Reader) error {
 			o, err := orderOf(t, f.Machine, f.ID)
 			if err != nil || !match(o) {
 				return err
 			}
-			all = append(all, s.recallOrder(o))
+			all = append(all, recallOrder(t, o))
 			if o.State == wire.OrderWaiting && o.Blocker == "" {
 				queue, err := queueOf(t, f.Machine)
 				o.Blocker = order.Behind(queue, o)
@@ -52,22 +50,17 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 		if err := ctx.Err(); err != nil {
 			return nil, 0, err
 		}
-		err := s.db.View(func(t *bbolt.Tx) error {
+		err := s.backend.View(ctx, func(t Reader) error {
 			more = false
-			c := t.Bucket(bucketOrder).Cursor()
-			k, v := c.Last()
+			own, n := []byte(`"`+by.Person+`"`), 0
+			span := Range{Reverse: true, Hint: []byte(cmp.Or(f.Machine, f.ID))}
 			if next != 0 {
-				if k, _ = c.Seek(seqKey(next)); k == nil {
-					k, v = c.Last()
-				} else {
-					k, v = c.Prev()
-				}
+				span.Before = SeqKey(next)
 			}
-			own := []byte(`"` + by.Person + `"`)
-			for n := 0; k != nil; k, v = c.Prev() {
+			err := t.Scan(Orders, span, func(k, v []byte) error {
 				if len(all) == f.Limit || n == orderScan {
 					more = n == orderScan && len(all) < f.Limit
-					return nil
+					return errEnough
 				}
 				n++
 				// Decoding all orders would take too long. Skip those whose JSON does not contain
@@ -75,7 +68,7 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 				next = binary.BigEndian.Uint64(k)
 				if !bytes.Contains(v, []byte(f.Machine)) || !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
 					f.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
-					continue
+					return nil
 				}
 				o, err := decodeOrder(k, v)
 				if err != nil {
@@ -83,14 +76,18 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 				}
 				if o.SubmittedAt.Before(f.Since) {
 					next = 0
-					return nil
+					return errEnough
 				}
 				if match(o) {
-					all = append(all, s.recallOrder(o))
+					all = append(all, recallOrder(t, o))
 				}
+				return nil
+			})
+			if errors.Is(err, errEnough) {
+				return nil
 			}
 			next = 0
-			return nil
+			return err
 		})
 		if err != nil {
 			return nil, 0, err
@@ -101,14 +98,15 @@ func (s *Store) Orders(ctx context.Context, f store.OrderFilter, by machine.By) 
 
 // pruneOrders ends waiting orders that have expired or whose submitter is locked. It also deletes the records
 // of orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
-func (s *Store) pruneOrders(ctx context.Context, now time.Time) {
+func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
 	s.endMany(ctx, func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) },
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	s.endMany(ctx, func(e order.Entry) bool {
-		s.people.mu.RLock()
-		defer s.people.mu.RUnlock()
-		return !e.Claimed && s.people.persons[e.Submitter].locked()
-	}, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+	for {
+		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endLocked(t, now) })
+		if err != nil || n < orderGroup {
+			break
+		}
+	}
 	for {
 		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.dropOrders(t, now) })
 		if err != nil || n < orderGroup {
@@ -117,35 +115,59 @@ func (s *Store) pruneOrders(ctx context.Context, now time.Time) {
 	}
 }
 
+// endLocked ends waiting orders whose submitter is locked.
+func (s *Ledger) endLocked(t *tx, now time.Time) (int, error) {
+	locked := map[string]bool{}
+	err := each(t.Tx, Persons, func(name string, r personRecord) error {
+		locked[name] = r.locked()
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return s.endSome(t, "", orderGroup, func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] },
+		func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+}
+
+// VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
+// the backup. It returns their number.
+func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
+	return s.endMany(ctx, func(order.Entry) bool { return true },
+		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
+}
+
 // dropOrders deletes the records of orders that ended long ago.
-func (s *Store) dropOrders(t *tx, now time.Time) (int, error) {
+func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 	var old []*order.Order
-	c := t.Bucket(bucketOrder).Cursor()
-	for k, v := c.First(); k != nil && len(old) < orderGroup; k, v = c.Next() {
+	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
 		o, err := decodeOrder(k, v)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		// This order and all later ones are too recent to delete. A negative age proves nothing about later
 		// orders, because it means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor {
-			break
+		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == orderGroup {
+			return errEnough
 		}
 		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {
 			old = append(old, o)
 		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return 0, err
 	}
 	for _, o := range old {
-		t.del(bucketOrder, seqKey(o.Number))
-		t.del(bucketOrderID, orderKey(o.Machine, o.ID))
+		t.Delete(Orders, SeqKey(o.Number))
+		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
 	}
 	return len(old), nil
 }
 
-// verifyOrders checks that each order is consistent with the ID index and with its machine's queue.
-func verifyOrders(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) error {
+// VerifyOrders checks that each order is consistent with the ID index and with its machine's queue.
+func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error {
 	open := 0
-	err := t.Bucket(bucketOrder).ForEach(func(k, v []byte) error {
+	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -154,10 +176,10 @@ func verifyOrders(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) er
 			say("order: %s", err)
 			return nil
 		}
-		if !bytes.Equal(t.Bucket(bucketOrderID).Get(orderKey(o.Machine, o.ID)), k) {
+		if !bytes.Equal(t.Get(OrderIDs, orderKey(o.Machine, o.ID)), k) {
 			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
 		}
-		queued := t.Bucket(bucketOpenOrder).Get(openKey(o.Machine, o.Number)) != nil
+		queued := t.Get(OpenOrders, openKey(o.Machine, o.Number)) != nil
 		if queued {
 			open++
 		}
@@ -166,7 +188,9 @@ func verifyOrders(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) er
 		}
 		return nil
 	})
-	if n := t.Bucket(bucketOpenOrder).Stats().KeyN; err == nil && n != open {
+	n := 0
+	err = cmp.Or(err, t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }))
+	if err == nil && n != open {
 		say("the queues list %d orders, but only %d of them have a record", n, open)
 	}
 	return err

@@ -1,4 +1,4 @@
-package bolt
+package ledger
 
 import (
 	"maps"
@@ -19,7 +19,7 @@ func (t *tx) live(d secret.Digest) error {
 		return nil
 	}
 	who := ""
-	if r, ok, err := get[sessionRecord](t.Tx, bucketSession, d.Hex()); err != nil {
+	if r, ok, err := get[sessionRecord](t.Tx, Sessions, d.Hex()); err != nil {
 		return err
 	} else if ok {
 		who = r.Person
@@ -28,12 +28,12 @@ func (t *tx) live(d secret.Digest) error {
 		} else if ended {
 			return store.ErrSessionEnded
 		}
-	} else if r, ok, err := get[tokenRecord](t.Tx, bucketToken, d.Hex()); err != nil {
+	} else if r, ok, err := get[tokenRecord](t.Tx, Tokens, d.Hex()); err != nil {
 		return err
 	} else if ok {
 		who = r.Owner
 	}
-	p, ok, err := get[personRecord](t.Tx, bucketPerson, who)
+	p, ok, err := get[personRecord](t.Tx, Persons, who)
 	switch {
 	case err != nil:
 		return err
@@ -50,7 +50,7 @@ func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error 
 	if session.IsZero() {
 		return nil
 	}
-	r, ok, err := get[sessionRecord](t.Tx, bucketSession, session.Hex())
+	r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error 
 	if p.Key != "" {
 		s = vouch.Signature{Key: p.Key, At: now, Touched: p.Touched}
 	}
-	k, ok, err := get[keyRecord](t.Tx, bucketKey, s.Key)
+	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
 			events[i].Detail = detail
 		}
 	}
-	return t.append(events...)
+	return t.Append(events...)
 }
 
 // vouchedFor is like vouched, for a change to a person. Even if the plane requires security keys, a person who

@@ -1,0 +1,88 @@
+package bolt
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// backend implements ledger.Backend.
+type backend struct{ *Store }
+
+func (b backend) View(_ context.Context, f func(ledger.Reader) error) error {
+	return b.db.View(func(t *bbolt.Tx) error { return f(b.reader(t)) })
+}
+
+func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
+	return b.do(ctx, func(t *tx) error { return f(t) })
+}
+
+func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
+	return b.Update(ctx, f)
+}
+
+func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
+	nobody := new(ledger.Hot) // for a known machine too, so that both take the same time (R24)
+	sh, h := b.hot(id)
+	defer sh.mu.Unlock()
+	if h == nil {
+		f(nobody)
+	} else {
+		b.note(h.index, f(&h.Hot), at)
+	}
+	return nil
+}
+
+func (s *Store) reader(t *bbolt.Tx) ledger.Reader { return &tx{Tx: t, s: s} }
+
+// withTables adds the buckets that hold the tables of the ledger.
+func withTables(names ...[]byte) [][]byte {
+	for _, table := range ledger.Tables {
+		names = append(names, []byte(table))
+	}
+	return names
+}
+
+func (t *tx) Get(table ledger.Table, k []byte) []byte   { return t.Bucket([]byte(table)).Get(k) }
+func (t *tx) Put(table ledger.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
+func (t *tx) Delete(table ledger.Table, k []byte) error { return t.del([]byte(table), k) }
+func (t *tx) Counter(table ledger.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
+func (t *tx) SetCounter(table ledger.Table, n uint64)   { t.did(t.Bucket([]byte(table)).SetSequence(n)) }
+func (t *tx) ResetUses(kind string) error               { return t.s.usesOf(kind).reset(t) }
+
+func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error) error {
+	c := t.Bucket([]byte(table)).Cursor()
+	step := c.Next
+	k, v := c.Seek(r.Prefix)
+	if r.Reverse {
+		step = c.Prev
+		if k, _ = c.Seek(r.Before); k == nil || r.Before == nil {
+			k, v = c.Last()
+		} else {
+			k, v = c.Prev()
+		}
+	}
+	for ; k != nil && bytes.HasPrefix(k, r.Prefix); k, v = step() {
+		if err := f(k, v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clear deletes all records of a bucket, and returns their number.
+func (t *tx) clear(bucket []byte) int {
+	var keys [][]byte // the bucket must not change while it is read
+	c := t.Bucket(bucket).Cursor()
+	for k, _ := c.First(); k != nil; k, _ = c.Next() {
+		keys = append(keys, bytes.Clone(k))
+	}
+	for _, k := range keys {
+		t.del(bucket, k)
+	}
+	return len(keys)
+}

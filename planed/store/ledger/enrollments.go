@@ -1,0 +1,163 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+type enrollmentRecord struct {
+	Installation hexDigest         `json:"installation"`
+	Credential   hexDigest         `json:"credential"`
+	Poll         hexDigest         `json:"poll"`
+	Report       wire.EnrollReport `json:"report"`
+	At           time.Time         `json:"at"`
+	ExpiresAt    time.Time         `json:"expires_at"`
+}
+
+// EncodeRequest returns the record of a request for approval. The record does not contain r.From.
+func EncodeRequest(r enroll.Request) []byte {
+	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
+		Poll: hexDigest(r.Poll), Report: r.Report, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
+}
+
+// DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
+func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
+	var r enrollmentRecord
+	code, err := secret.ParseDigest(string(key))
+	if err := cmp.Or(err, json.Unmarshal(value, &r)); err != nil {
+		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
+	}
+	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
+		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
+}
+
+type enrolledRecord struct {
+	Machine    string    `json:"machine"`
+	Generation int64     `json:"generation"`
+	Name       string    `json:"name,omitempty"`
+	Owner      string    `json:"owner"`
+	ExpiresAt  time.Time `json:"expires_at"`
+}
+
+type guessRecord struct {
+	At enroll.Guesses `json:"at"`
+}
+
+// find looks up a code that a person entered, and records a wrong guess in the store. ErrNoCode is returned in
+// the "refusal" result, because returning it in err would roll back the transaction and lose that record.
+func (s *Ledger) find(t *tx, code secret.Digest, by machine.By, now time.Time) (r *enroll.Waiting, refusal, err error) {
+	if err := t.live(by.Session); err != nil {
+		return nil, nil, err
+	}
+	g, _, err := get[guessRecord](t.Tx, Guesses, by.Person)
+	if err != nil {
+		return nil, nil, err
+	}
+	if wait := g.At.Blocked(now); wait > 0 {
+		return nil, &store.BlockedError{Wait: wait}, nil
+	}
+	if r := t.Waiting(code, now); r != nil {
+		return r, nil, nil
+	}
+	g.At = g.At.Wrong(now.UTC())
+	t.Put(Guesses, []byte(by.Person), mustJSON(g))
+	return nil, store.ErrNoCode, t.Append(audit.Event{At: now, Actor: by.Actor, Action: "person.wrong_code", Subject: "person:" + by.Person,
+		Detail: map[string]string{"within_an_hour": strconv.Itoa(len(g.At))}})
+}
+
+// Look finds a waiting machine.
+func (s *Ledger) Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error) {
+	type outcome struct {
+		enroll.Request
+		refusal error
+	}
+	out, err := doFor(ctx, s, func(t *tx) (outcome, error) {
+		r, refusal, err := s.find(t, code, by, now)
+		if r == nil {
+			return outcome{refusal: refusal}, err
+		}
+		return outcome{Request: r.Request}, nil
+	})
+	if err == nil {
+		err = out.refusal
+	}
+	return out.Request, err
+}
+
+// Decide approves or denies a waiting machine.
+func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, error) {
+	type outcome struct {
+		store.Decided
+		refusal error
+	}
+	out, err := doFor(ctx, s, func(t *tx) (o outcome, err error) {
+		r, refusal, err := s.find(t, d.Code, d.By, d.At)
+		if r == nil {
+			return outcome{refusal: refusal}, err
+		}
+		o.Request = r.Request
+		detail := map[string]string{}
+		for k, v := range map[string]string{"said_host": r.Report.Host, "said_account": r.Report.Account} {
+			if v != "" {
+				detail[k] = v
+			}
+		}
+		if !d.Approve {
+			t.Decided(r)
+			return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
+		}
+		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.Installation, Credential: r.Credential, Name: d.Name, Labels: d.Labels,
+			Scope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
+		if err != nil {
+			return o, err
+		}
+		if did.Outcome == identity.Living {
+			o.refusal = &store.LivingError{Machine: did.Row.ID}
+			return o, nil // nothing was written, so there is nothing to roll back
+		}
+		o.Admitted = did
+		rec := enrolledRecord{Machine: did.Row.ID, Generation: did.Row.Credential.Generation, Name: did.Row.Name, Owner: did.Row.Owner, ExpiresAt: d.At.Add(enroll.Life).UTC()}
+		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
+		t.Decided(r)
+		return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.approve", Subject: "machine:" + did.Row.ID, Detail: detail})
+	})
+	if err == nil {
+		err = out.refusal
+	}
+	return out.Decided, err
+}
+
+// Collect returns an approval once, and otherwise ErrNotFound. A store calls it for a poll whose request does
+// not wait any more.
+func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
+	approval := func(t Reader) (store.Polled, error) {
+		r, ok, err := get[enrolledRecord](t, Approvals, poll.Hex())
+		if !ok || !now.Before(r.ExpiresAt) {
+			return store.Polled{}, cmp.Or(err, store.ErrNotFound)
+		}
+		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner}, nil
+	}
+	// Read first, so that strangers do not keep the writer busy.
+	if out, err := view(ctx, s, approval); err != nil {
+		return out, err
+	}
+	return doFor(ctx, s, func(t *tx) (store.Polled, error) {
+		out, err := approval(t)
+		if err != nil {
+			return out, err
+		}
+		return out, t.Delete(Approvals, []byte(poll.Hex()))
+	})
+}

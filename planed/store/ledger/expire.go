@@ -1,0 +1,40 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/store"
+)
+
+// TombstonesFor is how long a tombstone is kept after its credential was last presented.
+const TombstonesFor = 400 * 24 * time.Hour
+
+// Expire removes expired sessions, invitations, tokens, approvals, wrong codes, logs and orders. A store calls
+// it every hour, so a failure needs no handling.
+func (s *Ledger) Expire(ctx context.Context, now time.Time) {
+	s.do(ctx, func(t *tx) error {
+		return errors.Join(t.pruneLogs(now),
+			delWhere(t, Approvals, func(r enrolledRecord) bool { return !now.Before(r.ExpiresAt) }),
+			delWhere(t, Guesses, func(r guessRecord) bool { return len(r.At) == 0 || now.Sub(r.At[len(r.At)-1]) >= enroll.Window }),
+			delWhere(t, Sessions, func(r sessionRecord) bool { return !now.Before(r.ExpiresAt) }),
+			delWhere(t, Tokens, func(r tokenRecord) bool { return now.Sub(r.ExpiresAt) >= ExpiredTokensFor }),
+			delWhere(t, Invitations, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))
+	})
+	s.pruneOrders(ctx, now)
+}
+
+// Pruning returns the event that records a removal of audit entries, or store.ErrAuditCopy. first is the number
+// of the oldest entry in the store. through is the record of entry p.Through.Seq, or nil.
+func Pruning(p store.AuditPrune, first uint64, through []byte) (audit.Event, error) {
+	if e, err := DecodeEntry(through); err != nil || e.Hash != p.Through.Hash || p.From > first {
+		return audit.Event{}, store.ErrAuditCopy
+	}
+	return audit.Event{At: p.At, Actor: p.Actor, Action: wire.ActionAuditPrune, Subject: "plane",
+		Detail: map[string]string{"through": strconv.FormatUint(p.Through.Seq, 10), "hash": p.Through.Hash}}, nil
+}

@@ -1,0 +1,171 @@
+package ledger
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// Hot holds the parts of a row that a plain check needs. It takes about 300 bytes and contains no pointers, so
+// that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
+type Hot struct {
+	Credential identity.Row
+	body       [16]byte
+	instance   [32]byte // instance ID of the agentd run, padded with zeros
+	logs       int64    // time of the open request in Unix milliseconds, or 0; likewise rotate and probe
+	Rotate     int64
+	probe      int64
+	Staged     int64 // when the next generation was staged, or 0
+	behind     int64 // when a superseded secret was last presented
+	barred     int64 // when a secret was last presented in place of a required certificate
+	Until      int64 // when the latest certificate expires; 0 without mutual TLS
+	Sequence   machine.Sequence
+	lines      machine.Lines
+	meter      machine.Meter
+	uploads    machine.Meter
+	gate       int64 // version of the gate token that was last presented
+	url        int32 // versions of the URL and the trust roots that the machine reported
+	trust      int32
+	logLines   int32
+	said       bool
+	two        bool // the row's CloneSuspected
+	Orders     Queued
+}
+
+// Warm copies the values of a row that was committed.
+func (h *Hot) Warm(r *machine.Row) {
+	h.Credential = r.Credential
+	h.body = r.Told.Digest
+	h.instance = padded(r.Told.Instance)
+	h.said = r.Told.Said != ""
+	if h.two && !r.CloneSuspected {
+		h.lines = machine.Lines{}
+	}
+	h.two = r.CloneSuspected
+	h.logs, h.Rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
+	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
+	h.Staged = milli(r.StagedAt)
+	h.gate, h.url, h.trust = r.Gate, int32(r.Held.URL), int32(r.Held.Trust)
+	h.Until = 0
+	if r.Credential.Keys.Mtls && r.Deleted == nil {
+		h.Until = milli(r.CertifiedTo)
+	}
+}
+
+// Recall sets the fields of a row that are not in its record.
+func (h *Hot) Recall(r *machine.Row) {
+	r.Waiting, r.Claimed = int(h.Orders.Waiting), int(h.Orders.Claimed)
+	if h.behind != 0 {
+		r.BehindAt = time.UnixMilli(h.behind).UTC()
+	}
+	if h.barred != 0 {
+		r.BarredAt = time.UnixMilli(h.barred).UTC()
+	}
+}
+
+// Kinds are the kinds of material whose uses are counted. Their order is a stored format.
+var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
+
+// Trace is what a store must record about a request, with the time of the request. A crash may lose it.
+type Trace struct {
+	Heard bool    // the request counts as the machine's last check
+	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
+}
+
+// hear records a check that is accepted and not late.
+func (t *Trace) hear(held machine.Held, c *machine.Check) {
+	t.Heard = true
+	t.Used[1] = c.Wanted.URL != 0 && held.URL != c.Wanted.URL && held.URL >= c.Spared.URL
+	t.Used[2] = c.Wanted.Trust != 0 && held.Trust != c.Wanted.Trust && held.Trust >= c.Spared.Trust
+}
+
+// Check answers the checks that change no row: plain checks and refused ones. For any other check, done is
+// false, and the caller must pass c to Ledger.CheckRow.
+func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, err error) {
+	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
+		Orders: h.Orders.Announce && !h.two}
+	trace = h.refused(out.Standing, c.At)
+	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == identity.Behind)
+	if !accepted(out.Standing) {
+		return out, trace, true, nil
+	}
+	c.Two = h.lines.Heard(c.Mark.Instance, c.Mark.Mark, c.Given[:]) && !h.two
+	plain := out.Standing == identity.Current && h.Credential.Proven && !c.Two &&
+		h.said && h.instance == padded(c.Mark.Instance) && h.body == c.Digest && h.gate == c.Gate
+	if !plain {
+		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
+		trace.Heard = err != nil // the machine is present, although its check is refused
+		return out, trace, err != nil, err
+	}
+	out.Held = machine.Held{URL: int64(h.url), Trust: int64(h.trust)}
+	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
+		trace.hear(out.Held, &c.Check)
+	}
+	return out, trace, true, nil
+}
+
+// refused records when a machine presented an old secret, or a secret instead of the required certificate.
+func (h *Hot) refused(standing identity.Standing, at time.Time) Trace {
+	switch standing {
+	case identity.Behind:
+		h.behind = milli(at)
+	case identity.Barred:
+		h.barred = milli(at)
+	}
+	return Trace{Heard: standing == identity.Revoked} // a tombstone stays while the deleted machine still sends checks
+}
+
+// pay charges a machine for a request after its credential was accepted.
+func (h *Hot) pay(p machine.Price, standing identity.Standing, gap time.Duration, at time.Time) error {
+	if standing == identity.Next {
+		p += machine.PriceCredential
+	}
+	return limit(h.meter.Take(p, gap, at))
+}
+
+func limit(wait time.Duration) error {
+	if wait > 0 {
+		return &store.LimitError{Wait: wait}
+	}
+	return nil
+}
+
+// Holds returns the version of the given material that the machine last presented.
+func (h *Hot) Holds(kind string) int64 {
+	switch kind {
+	case wire.MaterialURL:
+		return int64(h.url)
+	case wire.MaterialTrust:
+		return int64(h.trust)
+	}
+	return h.gate
+}
+
+func (h *Hot) asked() machine.Asked {
+	var a machine.Asked
+	if h.logs != 0 {
+		a.Logs, a.LogLines = time.UnixMilli(h.logs).UTC(), int(h.logLines)
+	}
+	if h.probe != 0 {
+		a.Probe = time.UnixMilli(h.probe).UTC()
+	}
+	if h.Rotate != 0 {
+		a.Rotate = time.UnixMilli(h.Rotate).UTC()
+	}
+	return a
+}
+
+func padded(instance string) (p [32]byte) {
+	copy(p[:], instance)
+	return p
+}
+
+func milli(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMilli()
+}

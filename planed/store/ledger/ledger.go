@@ -1,0 +1,159 @@
+// Package ledger holds the transactions and the record formats that all stores share. Each rule about
+// credentials, persons, sessions, approvals, orders and logs is therefore written once, and moving a plane to
+// another store copies records.
+//
+// A store provides a Backend and embeds a Ledger. The rules hold if the backend runs updates as if one followed
+// the other. An operation decides before it writes, so a refusal has written nothing. An operation has no
+// effect outside its transaction, so a backend can run it again.
+//
+// The package must not know files or SQL.
+package ledger
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+)
+
+// Backend is what a Ledger needs from a store. If a read or write fails, the backend returns that failure and
+// ignores the result of f. A record that could not be read is therefore never taken for a missing one.
+type Backend interface {
+	// View calls f at most once, with a consistent state.
+	View(ctx context.Context, f func(Reader) error) error
+	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
+	// still run after Update has returned an error.
+	Update(ctx context.Context, f func(Tx) error) error
+	// UpdateMachine is like Update, for an operation that usually writes at most the row of one machine.
+	UpdateMachine(ctx context.Context, f func(Tx) error) error
+	// Visit lets f read and change the Hot of a machine, and records the trace. An unknown machine has the zero
+	// Hot. f can run several times, but not after Visit has returned.
+	Visit(ctx context.Context, id string, at time.Time, f func(*Hot) Trace) error
+	Epoch() machine.Epoch
+}
+
+// Range selects records for Reader.Scan. The zero value selects all, in ascending order of their keys.
+type Range struct {
+	Prefix  []byte // the start of the keys; not with Reverse
+	Reverse bool
+	Before  []byte // only lower keys; only with Reverse
+	Hint    []byte // the store may skip values that do not contain this text
+}
+
+// Reader reads records. Keys and values are valid until the transaction ends.
+type Reader interface {
+	// Get returns nil if there is no such record.
+	Get(table Table, key []byte) []byte
+	// Scan calls f until f returns an error. f must not change the table.
+	Scan(table Table, r Range, f func(key, value []byte) error) error
+	// Machine returns a row or a tombstone, or else store.ErrNotFound.
+	Machine(id string) (*machine.Row, error)
+	// Renewed returns the time that Tx.Renew recorded.
+	Renewed(number uint64) time.Time
+}
+
+// Tx is a transaction. Callers can ignore the errors of writes, because the backend checks them too.
+type Tx interface {
+	Reader
+	Put(table Table, key, value []byte) error
+	Delete(table Table, key []byte) error
+	// Counter returns the number that belongs to a table. It starts at 0.
+	Counter(table Table) uint64
+	SetCounter(table Table, n uint64)
+	// Append adds entries to the audit log.
+	Append(events ...audit.Event) error
+
+	// AddMachine writes the row of a new machine, and its record in Installations.
+	AddMachine(r *machine.Row)
+	// PutMachine, Late and Note apply to the machine that Machine returned last. For Late, see machine.Sequence.
+	PutMachine(r *machine.Row)
+	Late(id string, mark wire.CheckHeader) bool
+	Note(id string, trace Trace, at time.Time)
+	// CountDeletion records that a row became a tombstone.
+	CountDeletion()
+	// Owns reports whether a person owns a machine that is not deleted.
+	Owns(person string) (bool, error)
+	// ResetUses forgets the uses of a kind of material.
+	ResetUses(kind string) error
+
+	// Requeue sets Hot.Orders.
+	Requeue(machine string, q Queued)
+	// Hold adds size, which can be negative, to the size of the submitter's unfinished orders.
+	Hold(submitter string, size int64)
+	Held(submitter string) order.Held
+	// Renew records when the machine last confirmed that it holds an order. The zero time removes the record.
+	Renew(number uint64, at time.Time)
+
+	// Waiting returns the request for approval with this code, or nil. From then on, the request cannot be
+	// evicted: it stays until it is decided or expires.
+	Waiting(code secret.Digest, now time.Time) *enroll.Waiting
+	// Decided removes a request that a person approved or denied.
+	Decided(r *enroll.Waiting)
+}
+
+// Ledger implements the methods of store.Store that are the same in all stores. It is safe for concurrent use.
+type Ledger struct {
+	backend Backend
+	mu      sync.Mutex
+	used    map[string]time.Time // the latest uses of tokens, until they are flushed
+}
+
+// New returns the ledger of a store.
+func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]time.Time{}} }
+
+// tx is one run of an operation.
+type tx struct {
+	Tx
+	refund bool // see doPaid
+}
+
+// errEnough ends a scan early.
+var errEnough = errors.New("enough")
+
+func (s *Ledger) do(ctx context.Context, run func(*tx) error) error {
+	return s.backend.Update(ctx, func(t Tx) error { return run(&tx{Tx: t}) })
+}
+
+// doAs is like do, but first checks that the caller's session or token is still valid.
+func (s *Ledger) doAs(ctx context.Context, session secret.Digest, run func(t *tx) error) error {
+	return s.do(ctx, func(t *tx) error {
+		if err := t.live(session); err != nil {
+			return err
+		}
+		return run(t)
+	})
+}
+
+// doFor is like do, for an operation with a result.
+func doFor[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
+	return Result(ctx, s.backend.Update, func(t Tx) (T, error) { return run(&tx{Tx: t}) })
+}
+
+// doMachine is like doFor, but uses Backend.UpdateMachine.
+func doMachine[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
+	return Result(ctx, s.backend.UpdateMachine, func(t Tx) (T, error) { return run(&tx{Tx: t}) })
+}
+
+func view[T any](ctx context.Context, s *Ledger, run func(Reader) (T, error)) (T, error) {
+	return Result(ctx, s.backend.View, run)
+}
+
+// Result passes an operation to a function such as Backend.Update, and returns the result of its last run.
+func Result[X, T any](ctx context.Context, in func(context.Context, func(X) error) error, run func(X) (T, error)) (T, error) {
+	var out, none T
+	err := in(ctx, func(t X) (err error) {
+		out, err = run(t)
+		return err
+	})
+	if err != nil {
+		return none, err // the operation may still be writing to out
+	}
+	return out, nil
+}

@@ -1,0 +1,244 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// CheckRow applies a check that Hot.Check could not answer. It verifies the credential again, against the row
+// (R25). screened is the result of Hot.Check.
+func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Checked) (store.Checked, error) {
+	body, err := c.Body()
+	if err != nil {
+		return screened, err
+	}
+	did, err := doMachine(ctx, s, func(t *tx) (did store.Checked, err error) {
+		r, err := t.Machine(c.Machine)
+		if err != nil {
+			return did, err
+		}
+		check := c.Check
+		check.Late = t.Late(r.ID, c.Mark)
+		heard := r.Hear(check, body)
+		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
+			Held: r.Held, Orders: screened.Orders}
+		if !accepted(heard.Standing) {
+			return did, nil
+		}
+		if heard.Changed {
+			t.PutMachine(r)
+		}
+		if !check.Late {
+			var trace Trace
+			trace.hear(r.Held, &check)
+			t.Note(r.ID, trace, c.At)
+		}
+		return did, t.Append(heard.Events...)
+	})
+	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
+		// Try to record the time of the check. Otherwise the machine would look absent because of a fault in the
+		// plane (R19).
+		s.backend.Visit(ctx, c.Machine, c.At, func(*Hot) Trace { return Trace{Heard: true} })
+	}
+	if err != nil {
+		return screened, err
+	}
+	return did, nil
+}
+
+// screen judges a credential without a transaction, because anybody can send a wrong one. If the credential is
+// accepted, screen calls charge and returns its error.
+func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*identity.Row) identity.Standing,
+	charge func(*Hot, identity.Standing) error) (standing identity.Standing, err error) {
+	var refusal error
+	err = s.backend.Visit(ctx, id, at, func(h *Hot) Trace {
+		if standing, refusal = judge(&h.Credential), nil; accepted(standing) {
+			refusal = charge(h, standing)
+		}
+		return h.refused(standing, at)
+	})
+	return standing, cmp.Or(err, refusal)
+}
+
+// Rotate stages the next credential of a machine.
+func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotated, error) {
+	standing, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, standing identity.Standing) error {
+		price := machine.PriceCredential
+		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
+			price = machine.PriceRead
+		}
+		return h.pay(price, standing, rot.Gap, rot.At)
+	})
+	if err != nil || !accepted(standing) {
+		return machine.Rotated{Standing: standing}, err
+	}
+	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(r *machine.Row) (machine.Rotated, []audit.Event, error) {
+		return r.Rotate(rot.Presented, rot.Generation, rot.Digest, rot.At)
+	})
+	return did.Rotated, err
+}
+
+// Certify decides whether the machine gets a certificate, and records the key to certify.
+func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Certified, error) {
+	var trial identity.Row
+	judge := func(r *identity.Row) identity.Standing {
+		trial = *r
+		standing, _, _ := trial.Certify(c.Bearer, c.Held, c.Key)
+		return standing
+	}
+	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing identity.Standing) error {
+		price := machine.PriceWrite
+		if trial.Keys != h.Credential.Keys { // the request certifies a new key
+			price = machine.PriceCredential
+		}
+		return h.pay(price, standing, c.Gap, c.At)
+	})
+	if err != nil || !accepted(standing) {
+		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err
+	}
+	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(r *machine.Row) (machine.Rotated, []audit.Event, error) {
+		return r.Certify(c.Certification)
+	})
+}
+
+// advance loads a machine's row, calls decide to update its credential, and writes the result. If the row does
+// not exist, advance compares the proof with identity.Nobody, so that the response time is the same.
+func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
+	decide func(*machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
+	type outcome struct {
+		did     store.Certified
+		refused error // why the request was refused; the use of the presented generation is still recorded
+	}
+	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
+		r, err := t.Machine(id)
+		if errors.Is(err, store.ErrNotFound) {
+			o.did.Standing = by.Judge(&identity.Nobody)
+			return o, nil
+		}
+		if err != nil {
+			return o, err
+		}
+		var events []audit.Event
+		o.did.Rotated, events, o.refused = decide(r)
+		o.did.Generation = r.Credential.Generation
+		if !o.did.Changed {
+			return o, nil
+		}
+		t.PutMachine(r)
+		return o, t.Append(events...)
+	})
+	if err != nil {
+		return store.Certified{}, err
+	}
+	return out.did, out.refused
+}
+
+// Admit admits an installation.
+func (s *Ledger) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.Admitted, error) {
+	return doFor(ctx, s, func(t *tx) (store.Admitted, error) {
+		if err := t.live(a.By.Session); err != nil {
+			return store.Admitted{}, err
+		}
+		return s.admit(t, a, now)
+	})
+}
+
+// admit admits an installation within a transaction.
+func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Admitted, err error) {
+	if err := t.touched(a.By, now); err != nil {
+		return out, err
+	}
+	inst := []byte(a.Installation.Hex())
+	if id := t.Get(Installations, inst); id != nil {
+		r, err := t.Machine(string(id))
+		if err != nil {
+			return out, err
+		}
+		outcome, events, err := r.Admit(a, now)
+		if err != nil {
+			return out, err
+		}
+		out = store.Admitted{Row: r, Outcome: outcome}
+		if outcome != identity.Replaced {
+			return out, nil
+		}
+		t.PutMachine(r)
+		return out, t.Append(events...)
+	}
+	r, events := machine.New(wire.NewMachineID(), a, now)
+	out = store.Admitted{Row: r, Outcome: identity.Made}
+	t.AddMachine(r)
+	return out, t.Append(events...)
+}
+
+// Edit applies a person's change to one row.
+func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine.Row, error) {
+	var out *machine.Row
+	err := s.doAs(ctx, ch.By.Session, func(t *tx) error {
+		r, err := t.Machine(id)
+		if err != nil {
+			return err
+		}
+		if ch.Transfer != nil {
+			if err := t.receives(*ch.Transfer); err != nil {
+				return err
+			}
+		}
+		if r.Deleted != nil {
+			return &store.GoneError{Deleted: r.Gone()}
+		}
+		installation := r.Installation
+		events, err := ch.Apply(r)
+		if err != nil {
+			return err
+		}
+		out = r
+		if len(events) == 0 {
+			return nil
+		}
+		if ch.Transfer != nil {
+			if err := t.vouched(ch.By.Session, ch.By.Proof, ch.At); err != nil {
+				return err
+			}
+		}
+		t.PutMachine(r)
+		if ch.Delete {
+			t.Delete(Installations, []byte(installation.Hex()))
+			t.dropLog(id)
+			t.CountDeletion()
+		}
+		t.appendSigned(ch.By.Proof, events...)
+		switch {
+		case ch.Transfer != nil:
+			return s.transferOrders(t, r, ch)
+		case ch.Delete:
+			_, err := s.endOpen(t, id, func(order.Entry) bool { return true },
+				func(o *order.Order) []audit.Event { return o.End(wire.OrderMachineDeleted, ch.By.Actor, ch.At) })
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// Machine reads one row.
+func (s *Ledger) Machine(ctx context.Context, id string) (*machine.Row, error) {
+	r, err := view(ctx, s, func(t Reader) (*machine.Row, error) { return t.Machine(id) })
+	if err == nil && r.Deleted != nil {
+		return nil, &store.GoneError{Deleted: r.Gone()}
+	}
+	return r, err
+}

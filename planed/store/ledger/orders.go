@@ -1,0 +1,307 @@
+package ledger
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// Queued is what a check needs to know about the orders of its machine.
+type Queued struct {
+	Waiting, Claimed uint16
+	Announce         bool // tell the machine at its next check that an order is waiting
+}
+
+// QueuedOf sums up the queue of a machine.
+func QueuedOf(queue []order.Entry) (q Queued) {
+	for _, e := range queue {
+		if e.Claimed {
+			q.Claimed++
+		} else {
+			q.Waiting++
+		}
+	}
+	q.Announce = q.Waiting > 0 && order.Waiting(queue)
+	return q
+}
+
+func orderKey(machine, id string) []byte { return []byte(machine + id) } // unique, because all machine IDs have the same length
+
+func openKey(machine string, number uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte(machine), number)
+}
+
+func decodeOrder(number, v []byte) (*order.Order, error) {
+	o := &order.Order{Number: binary.BigEndian.Uint64(number)}
+	if err := json.Unmarshal(v, o); err != nil {
+		return nil, fmt.Errorf("cannot read order %d: %s", o.Number, err)
+	}
+	return o, nil
+}
+
+func orderAt(t Reader, number []byte) (*order.Order, error) {
+	v := t.Get(Orders, number)
+	if v == nil {
+		return nil, store.ErrNotFound
+	}
+	return decodeOrder(number, v)
+}
+
+// orderOf returns the order with this ID, or ErrNotFound.
+func orderOf(t Reader, machine, id string) (*order.Order, error) {
+	number := t.Get(OrderIDs, orderKey(machine, id))
+	if !wire.IsMachineID(machine) || number == nil {
+		return nil, store.ErrNotFound
+	}
+	return orderAt(t, number)
+}
+
+// EachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
+// the orders of all machines.
+func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) error) error {
+	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
+		n := len(k) - 8
+		e := order.Entry{Number: binary.BigEndian.Uint64(k[n:])}
+		if err := e.UnmarshalBinary(v); err != nil {
+			return err
+		}
+		return f(string(k[:n]), e)
+	})
+}
+
+func queueOf(t Reader, machine string) (queue []order.Entry, err error) {
+	err = EachOpen(t, machine, func(_ string, e order.Entry) error {
+		queue = append(queue, e)
+		return nil
+	})
+	return queue, err
+}
+
+// requeue updates the summary of a machine's queue. Call it after the last change to that queue.
+func (s *Ledger) requeue(t *tx, machine string) error {
+	queue, err := queueOf(t.Tx, machine)
+	if err != nil {
+		return err
+	}
+	t.Requeue(machine, QueuedOf(queue))
+	return nil
+}
+
+// putOrder writes an order. If the order has ended, putOrder deletes the encrypted text.
+func (s *Ledger) putOrder(t *tx, o *order.Order) {
+	number, open := SeqKey(o.Number), openKey(o.Machine, o.Number)
+	t.Put(Orders, number, mustJSON(o))
+	was := t.Get(OpenOrders, open) != nil
+	if !o.Ended() {
+		entry, _ := o.Entry().MarshalBinary() // never fails
+		t.Put(OpenOrders, open, entry)
+		if !was {
+			t.Hold(o.Submitter, o.Size)
+		}
+		return
+	}
+	if was {
+		t.Delete(OpenOrders, open)
+		t.Delete(SealedOrders, number)
+		t.Hold(o.Submitter, -o.Size)
+	}
+	t.Renew(o.Number, time.Time{})
+}
+
+// recallOrder sets RenewedAt, the only field of an order that is not in its record.
+func recallOrder(t Reader, o *order.Order) *order.Order {
+	if !o.Ended() && (o.Claims > 0 || o.State != wire.OrderWaiting) {
+		o.RenewedAt = t.Renewed(o.Number)
+	}
+	return o
+}
+
+// SubmitOrder implements store.Orders.
+func (s *Ledger) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.By, now time.Time) (*order.Order, bool, error) {
+	type outcome struct {
+		o       *order.Order
+		created bool
+	}
+	out, err := doFor(ctx, s, func(t *tx) (out outcome, err error) {
+		if err := t.live(by.Session); err != nil {
+			return out, err
+		}
+		r, err := t.Machine(sub.Machine)
+		if err != nil {
+			return out, err
+		}
+		if r.Deleted != nil {
+			return out, &store.GoneError{Deleted: r.Gone()}
+		}
+		out.o, err = orderOf(t.Tx, sub.Machine, sub.ID)
+		switch {
+		case err == nil && out.o.Content == sub.Content && out.o.Sees(by):
+			recallOrder(t, out.o)
+			return out, nil
+		case err == nil:
+			return out, order.ErrTaken
+		case !errors.Is(err, store.ErrNotFound):
+			return out, err
+		}
+		out = outcome{order.New(sub, by, r.Owner, now), true}
+		return out, s.submitOrder(t, out.o, sub.Sealed, by, now)
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	return out.o, out.created, nil
+}
+
+func (s *Ledger) submitOrder(t *tx, o *order.Order, sealed []byte, by machine.By, now time.Time) error {
+	var queue, over []order.Entry
+	held := t.Held(o.Submitter)
+	err := EachOpen(t.Tx, o.Machine, func(_ string, e order.Entry) error {
+		if e.Claimed || now.Before(e.ExpiresAt) {
+			queue = append(queue, e)
+			return nil
+		}
+		over = append(over, e)
+		held.Plane -= e.Size
+		if e.Submitter == o.Submitter {
+			held.Submitter -= e.Size
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	replaced, err := order.Admit(queue, o, by, held)
+	if err != nil {
+		return err
+	}
+	o.Number = t.Counter(Orders) + 1
+	t.SetCounter(Orders, o.Number)
+	number := SeqKey(o.Number)
+	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
+	t.Put(SealedOrders, number, sealed)
+	s.putOrder(t, o)
+	t.Append(o.Submitted(by))
+	err = s.changeOrders(t, over, func(old *order.Order) []audit.Event { return old.Expire(now) })
+	if err != nil {
+		return err
+	}
+	err = s.changeOrders(t, replaced, func(old *order.Order) []audit.Event { return old.End(wire.OrderReplaced, by.Actor, now) })
+	if err != nil {
+		return err
+	}
+	return s.requeue(t, o.Machine)
+}
+
+// changeOrders applies a change to orders. If the change ends them, the caller must call requeue for their
+// machines.
+func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order) []audit.Event) error {
+	for _, e := range all {
+		o, err := orderAt(t.Tx, SeqKey(e.Number))
+		if err != nil {
+			return err
+		}
+		events := change(o)
+		s.putOrder(t, o)
+		if err := t.Append(events...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended. An empty
+// machine ID selects all machines.
+func (s *Ledger) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
+	return s.endSome(t, machine, math.MaxInt, is, end)
+}
+
+// endSome is like endOpen, but stops after the given number of orders.
+func (s *Ledger) endSome(t *tx, machine string, most int, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (n int, err error) {
+	found := map[string][]order.Entry{}
+	err = EachOpen(t.Tx, machine, func(machine string, e order.Entry) error {
+		if is(e) {
+			found[machine] = append(found[machine], e)
+			if n++; n == most {
+				return errEnough
+			}
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return 0, err
+	}
+	for _, machine := range slices.Sorted(maps.Keys(found)) {
+		if err := errors.Join(s.changeOrders(t, found[machine], end), s.requeue(t, machine)); err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// orderGroup is the maximum number of orders that endMany or dropOrders changes in one transaction.
+const orderGroup = 500
+
+// endMany is like endOpen for all machines, but uses several transactions, so that other changes do
+// not have to wait long.
+func (s *Ledger) endMany(ctx context.Context, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
+	for {
+		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endSome(t, "", orderGroup, is, end) })
+		total += n
+		if err != nil || n < orderGroup {
+			return total, err
+		}
+	}
+}
+
+// CancelOrder implements store.Orders.
+func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error) {
+	return doFor(ctx, s, func(t *tx) (*order.Order, error) {
+		if err := t.live(by.Session); err != nil {
+			return nil, err
+		}
+		o, err := orderOf(t.Tx, machine, id)
+		if err != nil {
+			return nil, err
+		}
+		if !o.Sees(by) {
+			return nil, store.ErrNotFound
+		}
+		events, err := recallOrder(t, o).Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
+		if err != nil || len(events) == 0 {
+			return o, err
+		}
+		s.putOrder(t, o)
+		t.Append(events...)
+		return o, s.requeue(t, machine)
+	})
+}
+
+// transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
+// keeps them for the new owner if ch.KeepOrders is true.
+func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
+	if !ch.KeepOrders {
+		_, err := s.endOpen(t, r.ID, func(e order.Entry) bool { return !e.Claimed },
+			func(o *order.Order) []audit.Event { return o.End(wire.OrderOwnerChanged, ch.By.Actor, ch.At) })
+		return err
+	}
+	queue, err := queueOf(t.Tx, r.ID)
+	if err != nil {
+		return err
+	}
+	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
+		o.Owner = r.Owner
+		return nil
+	})
+}

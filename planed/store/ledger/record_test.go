@@ -1,0 +1,22 @@
+package ledger
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/quickjson"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+func TestRecordGetsQuickDecoder(t *testing.T) {
+	key := secret.New("fm_").Digest()
+	r, _ := machine.New(wire.NewMachineID(), machine.Admission{Credential: key, Labels: map[string]string{"env": "prod"}}, storetest.Base)
+	body := storetest.Running("disk_floor")
+	body.Capacity, body.Have = &wire.Capacity{Load: 0.5}, map[string]int64{wire.MaterialURL: 1}
+	r.Hear(machine.Check{Presented: machine.Bearer(key), Digest: machine.DigestBody(nil), At: storetest.Base}, &body)
+	if b := EncodeMachine(r, 1); len(r.Told.Blockers) != 1 || !quickjson.Try(b, new(record)) {
+		t.Errorf("%s", b)
+	}
+}

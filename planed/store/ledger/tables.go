@@ -1,0 +1,82 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+)
+
+// Table is the name of a set of records. The names and the records are a stored format.
+type Table string
+
+// The tables, with their keys and values.
+const (
+	Installations Table = "installation" // digest → machine ID
+	Persons       Table = "person"       // name → personRecord
+	Keys          Table = "key"          // fingerprint → keyRecord
+	RemovedKeys   Table = "removed_key"  // fingerprint → removedKeyRecord
+	Sessions      Table = "session"      // digest → sessionRecord
+	Invitations   Table = "invitation"   // digest → invitationRecord
+	Tokens        Table = "token"        // digest → tokenRecord
+	Approvals     Table = "enrolled"     // digest of the poll secret → enrolledRecord
+	Guesses       Table = "guess"        // person → guessRecord
+	Rotations     Table = "rotation"     // kind of material → rotationRecord
+	Logs          Table = "log"          // machine ID → logRecord
+	LogTexts      Table = "log_text"     // machine ID → packed log; the counter is the total size in bytes
+
+	// An order has up to four records. Only submitOrder, putOrder and dropOrders change them.
+	Orders       Table = "order"        // number → order.Order; the counter is the highest number
+	OrderIDs     Table = "order_id"     // machine ID and order ID → number
+	OpenOrders   Table = "open_order"   // machine ID and number → order.Entry, until the order has ended
+	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
+)
+
+// Tables lists the tables above.
+var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders}
+
+// SeqKey returns the key of an order or audit entry with this number.
+func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+
+func each[R any](t Reader, table Table, f func(k string, r R) error) error {
+	return eachWith(t, table, nil, f)
+}
+
+// eachWith is like each, but decodes only the records whose JSON contains the text.
+func eachWith[R any](t Reader, table Table, text []byte, f func(k string, r R) error) error {
+	return t.Scan(table, Range{Hint: text}, func(k, v []byte) error {
+		if !bytes.Contains(v, text) {
+			return nil
+		}
+		var r R
+		if err := json.Unmarshal(v, &r); err != nil {
+			return fmt.Errorf("cannot read a record of %s: %s", table, err)
+		}
+		return f(string(k), r)
+	})
+}
+
+// delWhere deletes all matching records from a table.
+func delWhere[R any](t *tx, table Table, is func(R) bool) error {
+	var keys []string // collect the keys first, because the table must not change while it is read
+	err := each(t.Tx, table, func(k string, r R) error {
+		if is(r) {
+			keys = append(keys, k)
+		}
+		return nil
+	})
+	for _, k := range keys {
+		t.Delete(table, []byte(k))
+	}
+	return err
+}
+
+func get[R any](t Reader, table Table, k string) (r R, ok bool, err error) {
+	v := t.Get(table, []byte(k))
+	if v == nil {
+		return r, false, nil
+	}
+	err = json.Unmarshal(v, &r)
+	return r, err == nil, err
+}

@@ -1,0 +1,150 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// ExpiredTokensFor is how long expired tokens stay in the list, so that their owners can see
+// why a script stopped working.
+const ExpiredTokensFor = 30 * 24 * time.Hour
+
+type tokenRecord struct {
+	Name      string    `json:"name"`
+	Owner     string    `json:"owner"`
+	Scopes    []string  `json:"scopes"`
+	CreatedAt time.Time `json:"created_at"`
+	ExpiresAt time.Time `json:"expires_at"`
+	LastUsed  time.Time `json:"last_used,omitzero"`
+}
+
+func (r tokenRecord) token() store.Token {
+	return store.Token{Name: r.Name, Owner: r.Owner, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt, LastUsed: r.LastUsed}
+}
+
+// CreateToken stores an automation token. Its name must be unused.
+func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest, by machine.By) error {
+	return s.doAs(ctx, by.Session, func(t *tx) error {
+		if err := t.vouched(by.Session, by.Proof, k.CreatedAt); err != nil {
+			return err
+		}
+		taken, held := false, 0
+		err := each(t.Tx, Tokens, func(_ string, r tokenRecord) error {
+			taken = taken || r.Name == k.Name
+			if r.Owner == k.Owner {
+				held++
+			}
+			return nil
+		})
+		switch {
+		case err != nil:
+			return err
+		case taken:
+			return store.ErrExists
+		case held >= store.MaxTokens:
+			return store.ErrTooManyTokens
+		}
+		rec := tokenRecord{Name: k.Name, Owner: k.Owner, Scopes: k.Scopes, CreatedAt: k.CreatedAt.UTC(), ExpiresAt: k.ExpiresAt.UTC()}
+		t.Put(Tokens, []byte(d.Hex()), mustJSON(rec))
+		return t.appendSigned(by.Proof, audit.Event{At: k.CreatedAt, Actor: by.Actor, Action: "token.create", Subject: "token:" + k.Name,
+			Detail: map[string]string{"scopes": strings.Join(k.Scopes, ","), "expires": wire.Time{Time: k.ExpiresAt}.String()}})
+	})
+}
+
+// DeleteToken deletes a token by name.
+func (s *Ledger) DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) error {
+	return s.doAs(ctx, by.Session, func(t *tx) error {
+		var digest, owner string
+		err := each(t.Tx, Tokens, func(k string, r tokenRecord) error {
+			if r.Name == name {
+				digest, owner = k, r.Owner
+			}
+			return nil
+		})
+		switch {
+		case err != nil:
+			return err
+		case digest == "":
+			return store.ErrNotFound
+		case !by.Owner && by.Person != owner:
+			return machine.ErrNotYours
+		}
+		if err := t.vouched(by.Session, by.Proof, now); err != nil {
+			return err
+		}
+		t.Delete(Tokens, []byte(digest))
+		return t.appendSigned(by.Proof, audit.Event{At: now, Actor: by.Actor, Action: "token.delete", Subject: "token:" + name})
+	})
+}
+
+// tokenOwner returns the owner of a valid token, and notes the use for FlushTokens.
+func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Principal, error) {
+	r, ok, err := get[tokenRecord](t, Tokens, d.Hex())
+	if !ok || !now.Before(r.ExpiresAt) {
+		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+	}
+	p, ok, err := get[personRecord](t, Persons, r.Owner)
+	if !ok || p.locked() {
+		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.used[d.Hex()] = now
+	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, ExpiresAt: r.ExpiresAt}, nil
+}
+
+func (s *Ledger) unflushed() map[string]time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.used)
+}
+
+// FlushTokens writes the times at which tokens were last used.
+func (s *Ledger) FlushTokens(ctx context.Context) error {
+	used := s.unflushed()
+	if len(used) == 0 {
+		return nil
+	}
+	err := s.do(ctx, func(t *tx) error {
+		for k, at := range used {
+			// Update only existing records, so that a deleted token does not come back (R25).
+			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok {
+				r.LastUsed = at.UTC()
+				t.Put(Tokens, []byte(k), mustJSON(r))
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.used, func(k string, at time.Time) bool { return at.Equal(used[k]) })
+	return nil
+}
+
+// Tokens lists the tokens in order of name.
+func (s *Ledger) Tokens(ctx context.Context) ([]store.Token, error) {
+	used := s.unflushed()
+	return view(ctx, s, func(t Reader) ([]store.Token, error) {
+		all := []store.Token{}
+		err := each(t, Tokens, func(k string, r tokenRecord) error {
+			r.LastUsed = cmp.Or(used[k], r.LastUsed)
+			all = append(all, r.token())
+			return nil
+		})
+		slices.SortFunc(all, func(a, b store.Token) int { return strings.Compare(a.Name, b.Name) })
+		return all, err
+	})
+}
