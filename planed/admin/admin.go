@@ -53,6 +53,7 @@ type Status struct {
 	Notify       string         `json:"notify_error,omitempty"`
 	AuditSink    string         `json:"audit_sink_error,omitempty"`
 	Gate         *Gate          `json:"gate,omitempty"`
+	Replicas     []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
 }
 
 // Gate describes the gate token and its rotation.

@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"
 	"fleet.example/fleet/planed/store"
@@ -62,6 +63,8 @@ type Config struct {
 	Keep func() bool
 	// Refused, if not nil, is called when a machine cannot check because the plane lacks capacity.
 	Refused func()
+	// Member is nil unless the plane can have several replicas.
+	Member *replica.Member
 }
 
 // API is the HTTP interface of the plane.
@@ -73,6 +76,7 @@ type API struct {
 	health   health
 	running  [lanes]atomic.Int64
 	calls    sync.Pool
+	logged   atomic.Int64 // when an error of the store was last logged, in Unix seconds
 	stamp    atomic.Pointer[stamp]
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token
@@ -98,6 +102,9 @@ func New(c Config) *API {
 	}
 	a := &API{Config: c}
 	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
+	if c.Member != nil {
+		a.nonces.Key = c.Member.Board.Key("nonces")
+	}
 	a.failures = login.Limiter{Now: c.Now}
 	a.metrics = newMetrics(c.Store, c.Policy, c.Now)
 	a.engines = map[string]*rotation.Engine{}
@@ -168,7 +175,8 @@ func (a *API) serve(rt *Route) http.Handler {
 		defer a.release(c)
 		c.w, c.r = w, r
 		// Check the gate token and the host name before reading the body.
-		if rt.Who.gated() && (a.Gate != nil && !a.pass(c) || a.Place != nil && !a.rightPlace(c)) {
+		err := a.upToDate(rt, c)
+		if err == nil && rt.Who.gated() && (a.Gate != nil && !a.pass(c) || a.Place != nil && !a.rightPlace(c)) {
 			counters.refused(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)
@@ -176,7 +184,9 @@ func (a *API) serve(rt *Route) http.Handler {
 		}
 		// Read the body before the request counts towards MaxConcurrent. Otherwise,
 		// slow senders could use up this limit.
-		err := a.receive(rt, c)
+		if err == nil {
+			err = a.receive(rt, c)
+		}
 		if c.leave != nil {
 			defer c.leave()
 		}

@@ -101,11 +101,12 @@ func (a *API) material(c *call) error {
 	if err != nil {
 		return gone
 	}
-	m := wire.Material{Schema: wire.SchemaMaterial, Kind: c.r.PathValue("kind")}
-	if now := a.now(m.Kind); now != nil {
-		m.Version, m.Value, m.Signature = now.Version, now.Signed.Statement, now.Signed.Signature
-	} else if v := a.gateValue(); v != nil && m.Kind == wire.MaterialGate {
-		m.Version, m.Value = v.Version, v.Value
+	m := a.handedOut(c.r.PathValue("kind"))
+	if m.Version != version { // another replica may have announced this version
+		if err := a.refresh(c); err != nil {
+			return err
+		}
+		m = a.handedOut(m.Kind)
 	}
 	switch {
 	case m.Value == "":
@@ -115,6 +116,17 @@ func (a *API) material(c *call) error {
 		return gone
 	}
 	return c.answer(m)
+}
+
+// handedOut returns the material that machines should hold. Its value is empty if there is none.
+func (a *API) handedOut(kind string) wire.Material {
+	m := wire.Material{Schema: wire.SchemaMaterial, Kind: kind}
+	if now := a.now(kind); now != nil {
+		m.Version, m.Value, m.Signature = now.Version, now.Signed.Statement, now.Signed.Signature
+	} else if v := a.gateValue(); v != nil && kind == wire.MaterialGate {
+		m.Version, m.Value = v.Version, v.Value
+	}
+	return m
 }
 
 // Present tests whether the plane refuses a gate token or a host name. It sends an

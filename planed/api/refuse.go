@@ -97,12 +97,14 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):
 		return errUnauthorized.status, errUnauthorized.detail
 	case errors.Is(err, store.ErrStorage):
-		a.Log.Error("cannot write the store", "error", err.Error())
+		if now := a.Now().Unix(); a.logged.Swap(now) != now { // an outage fails every check
+			a.Log.Error("cannot write the store", "error", err.Error())
+		}
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane's store cannot write",
 			Hint: "run planed status on the host of the plane to see why"}
 	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrLogsFull), errors.Is(err, login.ErrFull):
 		return http.StatusServiceUnavailable, detail(wire.CodeBusy)
-	case errors.Is(err, store.ErrBusy), errors.Is(err, store.ErrClosed):
+	case unavailable(err):
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}
 	}
 	if d, ok := a.unvouched(err); ok {

@@ -73,6 +73,9 @@ func (a *API) steer(c *call) error {
 	if err := c.decodeStrict(&req); err != nil {
 		return err
 	}
+	if err := a.refresh(c); err != nil { // another replica may have just read a new root
+		return err
+	}
 	wish, err := a.wish(c, e.Kind, req)
 	if err != nil {
 		return err
@@ -206,26 +209,12 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 			return doc, err
 		}
 	}
-	doc.Waiting = waitsFor(r, f, quiet)
+	f.Hear(r, replicas)
+	doc.Waiting = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
 		doc.Waiting = "an owner to open the plane at " + doc.ToValue
 	}
 	return doc, nil
-}
-
-func waitsFor(r *rotation.Run, f rotation.Facts, quiet time.Duration) string {
-	switch r.Step {
-	case wire.StepWiden:
-		return "every running plane to accept both versions"
-	case wire.StepRoll:
-		return "machines to use the new version"
-	case wire.StepProve:
-		if f.Behind > 0 {
-			return "machines to use the new version"
-		}
-		return "the old version to be unused for " + f.Flat.String() + ", so far " + max(0, quiet).Round(time.Second).String()
-	}
-	return "every running plane to refuse and erase the old version"
 }
 
 // stragglers lists the machines that hold up the "narrow" step. It also lists those that would, had they not

@@ -59,6 +59,9 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	l := &list{out: out}
 	l.enc = json.NewEncoder(&l.row)
 	if err := fill(l); err != nil {
+		if unavailable(err) && out.Buffered() == len(start)-len("]}")+l.size { // nothing was sent yet
+			return err
+		}
 		// The HTTP status may already have been sent. The plane can then report the error only by ending the
 		// answer early.
 		if c.ctx().Err() == nil { // a client may stop reading, as in fleet ls | head

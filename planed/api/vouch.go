@@ -59,7 +59,7 @@ func (a *API) owned(c *call, s login.Signed) error {
 	case a.Now().Before(key.VouchesAt):
 		return &vouch.YoungError{Key: key.Fingerprint, From: key.VouchesAt}
 	}
-	return a.nonces.Use(s)
+	return a.useNonce(c, s)
 }
 
 // touched returns the caller for an admission or approval. If RequireTouch is set, the person must also touch a

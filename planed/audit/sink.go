@@ -31,6 +31,7 @@ type Source interface {
 type Sink struct {
 	last  wire.AuditHead // the last entry in the file
 	from  uint64
+	file  bool
 	write func(line []byte) error
 	close func() error
 
@@ -62,7 +63,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
 	}
-	return &Sink{last: last, from: last.Seq, close: f.Close, write: func(b []byte) error {
+	return &Sink{last: last, from: last.Seq, file: true, close: f.Close, write: func(b []byte) error {
 		n, err := f.Write(b)
 		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
 			if cut := f.Truncate(end); cut != nil {
@@ -118,11 +119,16 @@ const retryAfter = 5 * time.Second
 // Run copies entries until ctx ends, then closes the sink.
 func (s *Sink) Run(ctx context.Context, src Source) {
 	defer s.close()
-	next := s.from
+	next, hash := s.from, s.last.Hash
 	s.copied.Store(next)
 	for {
 		entries, more, err := src.After(ctx, next)
 		for _, e := range entries {
+			// A database can lose entries while the plane runs, by a failover to a standby that was behind.
+			if hash != "" && e.Prev != hash && s.file {
+				err = fmt.Errorf("entry %d of the audit log does not follow entry %d of the copy: the store has lost entries; move the copy away and restart planed", e.Seq, next)
+				break
+			}
 			var b []byte
 			if b, err = json.Marshal(e); err != nil {
 				break
@@ -130,7 +136,7 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 			if err = s.write(append(b, '\n')); err != nil {
 				break
 			}
-			next = e.Seq
+			next, hash = e.Seq, e.Hash
 			s.copied.Store(next)
 		}
 		s.set(err)

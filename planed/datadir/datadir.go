@@ -51,8 +51,12 @@ const (
 	fileInvitation      = "owner.invite"
 	FileNotified        = "notified.json"
 	FilePace            = "pace.json"
+	FileReplicaKey      = "replica.key"
 	FileSocket          = "admin.sock"
 )
+
+// SharedFiles are the files that are equal on all replicas of a plane. The keys of roots are not among them.
+var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, fileRoots, nextRoot, nextIntermediate, formerIntermediate}
 
 // invitationLife is how long an owner's invitation is valid.
 const invitationLife = 7 * 24 * time.Hour

@@ -98,9 +98,10 @@ var errEmpty = errors.New("run planed gate new FILE to create a token")
 // Files holds the tokens that were read from the gate token files.
 type Files struct {
 	primary, secondary *token
-	// twice is true if both files have the same value, as after a crash in Erase. The
-	// secondary file is then treated as empty, but must still be removed.
-	twice bool
+	// untidy is true if both files have the same value, as after a crash in Erase. The
+	// secondary file is then treated as empty, but must still be removed. It is also true if a
+	// replica has not written these tokens to its files.
+	untidy bool
 }
 
 // Use is the result of judging a presented gate token.
@@ -157,7 +158,7 @@ func (g *Gate) Read() (Files, error) {
 	case err != nil:
 		return Files{}, err
 	case secret.Match(f.secondary.value.Digest(), f.primary.value.Digest()) >= 0:
-		f.secondary, f.twice = nil, true
+		f.secondary, f.untidy = nil, true
 	case f.secondary.version == f.primary.version:
 		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primary, g.secondary, f.primary.version)
 	}
@@ -361,7 +362,7 @@ func (g *Gate) Only(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	h := g.held
-	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.twice
+	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.untidy
 }
 
 // explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The

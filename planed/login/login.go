@@ -7,7 +7,8 @@
 // A nonce consists of a time, random bytes and a keyed hash of both. The plane
 // therefore stores nothing when it issues one, and a million requests fill no
 // table. A nonce is valid for two minutes and for one signature. The key of the hash is
-// in memory only, so a restart invalidates all nonces.
+// in memory only, so a restart invalidates all nonces. Replicas share the key, and record each
+// use in their store.
 //
 // # Strangers
 //
@@ -77,6 +78,8 @@ type Verifier struct {
 	// the only one.
 	URLs func() []string
 	Now  func() time.Time
+	// Key is the key of the nonces. nil means a random one.
+	Key *[32]byte
 
 	once sync.Once
 	key  [32]byte
@@ -95,7 +98,9 @@ type use [16]byte
 
 func (v *Verifier) init() {
 	v.once.Do(func() {
-		rand.Read(v.key[:])
+		if rand.Read(v.key[:]); v.Key != nil {
+			v.key = *v.Key
+		}
 		v.used = map[string]uses{}
 	})
 }
@@ -141,6 +146,13 @@ type Signed struct {
 func (s *Signed) use() use {
 	sum := sha256.Sum256(append(s.nonce[:], s.path...))
 	return use(sum[:16])
+}
+
+// ID identifies this use of the nonce by this key, until the nonce expires.
+func (s *Signed) ID() (id []byte, expires time.Time) {
+	use := s.use()
+	sum := sha256.Sum256(append(use[:], s.Fingerprint...))
+	return sum[:16], s.expires
 }
 
 // Verify verifies the nonce and the signature of a login.
@@ -327,6 +339,13 @@ func (v *Verifier) Use(s Signed) error {
 	}
 	of[use] = s.expires.UnixMilli()
 	return nil
+}
+
+// Forget undoes Use, so that a request can be repeated after the store has failed.
+func (v *Verifier) Forget(s Signed) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.used[s.Fingerprint], s.use())
 }
 
 func (u uses) expire(now time.Time) {

@@ -12,6 +12,8 @@
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
 //     one round, but it loses none.
+//   - Among several replicas, only the one with the Duty sends. It saves its state in the store instead of
+//     the file, and the next holder continues from there.
 //
 // The package must not know HTTP or how a message reaches a person.
 package notify
@@ -41,7 +43,14 @@ type Store interface {
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
 
-// Config configures a Notifier. All fields are required.
+// Duty chooses the replica that sends notifications, and keeps its state. See replica.Duty.
+type Duty interface {
+	Hold(ctx context.Context) (term int64)
+	Load(ctx context.Context) ([]byte, error)
+	Save(ctx context.Context, term int64, state []byte) error
+}
+
+// Config configures a Notifier. All fields except Duty are required.
 type Config struct {
 	Store  Store
 	Policy machine.Policy
@@ -49,6 +58,7 @@ type Config struct {
 	URL    func() string // returns the URL of the plane
 	Send   func(context.Context, *wire.Notification) error
 	Log    hclog.Logger
+	Duty   Duty
 }
 
 // Notifier finds events and sends them one after another.
@@ -56,6 +66,7 @@ type Notifier struct {
 	Config
 	failure atomic.Pointer[string]
 	state   state
+	term    int64                    // of the Duty, when state was loaded
 	changed bool                     // state differs from the file
 	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
 }
@@ -77,13 +88,11 @@ const (
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
 	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}}
-	head, err := c.Store.AuditHead(ctx)
-	if err != nil {
-		return nil, err
+	if c.Duty != nil {
+		n.onDuty(ctx)
+		return n, nil
 	}
-	n.load(head.Seq)
-	n.save()
-	return n, nil
+	return n, n.load(ctx)
 }
 
 // Run sends notifications until ctx ends.
@@ -95,6 +104,9 @@ func (n *Notifier) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-rounds.C:
+		}
+		if !n.onDuty(ctx) {
+			continue
 		}
 		if err := errors.Join(n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
@@ -119,6 +131,9 @@ func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.No
 
 // attempt sends a notification. If it returns false, the caller must try again at s.due.
 func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
+	if n.Duty != nil && n.Duty.Hold(ctx) != n.term {
+		return false
+	}
 	err := n.Send(ctx, doc)
 	if err == nil || ctx.Err() != nil {
 		n.failure.Store(nil)

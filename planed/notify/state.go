@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -18,10 +19,37 @@ type state struct {
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
 const maxState = 512 << 20
 
-// load reads the state file. head is the number of the last audit entry. Without a usable file, the Notifier
-// reports all current conditions, but skips orders that have already ended.
-func (n *Notifier) load(head uint64) {
-	b, err := durable.ReadPrivate(n.File, maxState)
+// onDuty reports whether this replica sends the notifications. A replica that takes over loads the state.
+func (n *Notifier) onDuty(ctx context.Context) bool {
+	if n.Duty == nil {
+		return true
+	}
+	term := n.Duty.Hold(ctx)
+	if term != 0 && term != n.term {
+		if n.term = term; n.load(ctx) != nil {
+			n.term = 0
+			return false
+		}
+		n.Log.Info("this replica sends the notifications")
+	}
+	return term != 0
+}
+
+// load reads the state from the Duty, or else from the file. Without a usable state, the Notifier reports all
+// current conditions, but skips orders that have already ended.
+func (n *Notifier) load(ctx context.Context) error {
+	var b []byte
+	last, err := n.Store.AuditHead(ctx)
+	if err == nil && n.Duty != nil {
+		b, err = n.Duty.Load(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	n.state, n.waiting, n.changed = state{}, nil, n.Duty != nil && b == nil
+	if b == nil {
+		b, err = durable.ReadPrivate(n.File, maxState)
+	}
 	if err == nil {
 		err = json.Unmarshal(b, &n.state)
 	}
@@ -29,12 +57,14 @@ func (n *Notifier) load(head uint64) {
 		if !errors.Is(err, fs.ErrNotExist) {
 			n.Log.Warn("cannot read which notifications were sent; some will be sent again", "file", n.File, "error", err.Error())
 		}
-		n.state, n.changed = state{Audit: head}, true
+		n.state, n.changed = state{Audit: last.Seq}, true
 	}
 	if n.state.Reported == nil {
 		n.state.Reported = map[string]trouble{}
 	}
-	n.state.Audit = min(n.state.Audit, head) // a restore shortens the audit log
+	n.state.Audit = min(n.state.Audit, last.Seq) // a restore shortens the audit log
+	n.save()
+	return nil
 }
 
 // save writes the file if the state has changed. After a failure, the next round tries again.
@@ -43,7 +73,9 @@ func (n *Notifier) save() {
 		return
 	}
 	b, err := json.Marshal(n.state)
-	if err == nil {
+	if err == nil && n.Duty != nil {
+		err = n.Duty.Save(context.Background(), n.term, b) // also while the plane stops
+	} else if err == nil {
 		err = durable.WriteFile(n.File, b, 0o600)
 	}
 	if n.changed = err != nil; n.changed {

@@ -56,6 +56,12 @@
 //   - A version number never stands for two values, not even after an abort. State.High
 //     only grows, and the state contains the digest of each accepted value.
 //
+// # Replicas
+//
+// A replica that is silent for ReplicaLives no longer holds up a step. This is safe, because a
+// replica reads the state again before it refuses a value (Engine.CatchUp), and gets missing values
+// from the others (Follower). See package replica.
+//
 // # Going back
 //
 // An abort before narrow swaps the roles of the two values. The same engine then

@@ -2,6 +2,7 @@ package rotation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -113,8 +114,11 @@ type Engine struct {
 	turned   bool       // value of Run.Back when proved was set
 	reported time.Time
 
-	mu      sync.Mutex
-	problem string
+	mu       sync.Mutex
+	problem  string
+	applied  position
+	accepted []int64
+	waiting  string
 }
 
 // Init prepares the engine. It must be called first.
@@ -133,18 +137,36 @@ func (e *Engine) Kick() {
 func (e *Engine) Reload(ctx context.Context) error {
 	e.pass.Lock()
 	defer e.pass.Unlock()
+	for {
+		if err := e.reload(ctx); !errors.Is(err, errMoved) {
+			return err
+		}
+	}
+}
+
+func (e *Engine) reload(ctx context.Context) error {
+	before, err := e.Store.RotationState(ctx, e.Kind)
+	if err != nil {
+		return err
+	}
 	primary, secondary, hold, err := e.Material.Load()
 	if err != nil {
 		return err
 	}
 	s, err := e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
+		if s.position() != before.position() {
+			return nil, errMoved
+		}
 		return s.Adopt(primary, secondary, e.Now())
 	})
 	if err != nil {
 		return err
 	}
 	hold()
-	versions := e.Material.Apply(s)
+	versions, err := e.apply(ctx, s)
+	if err != nil {
+		return err
+	}
 	if len(versions) == 0 {
 		return fmt.Errorf("no version of the %s material on this host is accepted", e.Kind)
 	}
@@ -161,6 +183,8 @@ func (e *Engine) Run(ctx context.Context) {
 		wait := idleEvery
 		if running {
 			wait = e.Pause
+		} else if e.Problem() != "" {
+			wait = time.Second // the state could not be read
 		}
 		select {
 		case <-ctx.Done():
@@ -212,10 +236,7 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if s, err = e.Store.RotationState(ctx, e.Kind); err != nil {
 		return s, false, err
 	}
-	if !s.Running() {
-		return s, false, e.report(ctx, s, e.Material.Apply(s))
-	}
-	if s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
+	if s.Running() && s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
 		h, err := e.Material.Make(s.Run.To)
 		if err != nil {
 			return s, false, err
@@ -223,7 +244,13 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.Made(h) })
 		return s, err == nil, err
 	}
-	versions := e.Material.Apply(s)
+	versions, err := e.apply(ctx, s)
+	if err != nil {
+		return s, false, err
+	}
+	if !s.Running() {
+		return s, false, e.report(ctx, s, versions)
+	}
 	if s.Run.Step == wire.StepNarrow {
 		if err := e.narrow(ctx, s); err != nil {
 			return s, false, err
@@ -236,6 +263,9 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if err != nil {
 		return s, false, err
 	}
+	e.mu.Lock()
+	e.waiting = s.WaitsFor(f, e.Now())
+	e.mu.Unlock()
 	step, back, proved := s.Run.Step, s.Run.Back, s.Run.ProvedAt
 	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
@@ -301,13 +331,7 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	if err != nil {
 		return f, err
 	}
-	f.Ready, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
-	for _, r := range replicas {
-		f.Ready = f.Ready && slices.Contains(r.Versions, s.Run.From) && slices.Contains(r.Versions, s.Run.To)
-		mine := r.Run.Equal(s.Run.StartedAt) && r.Step == wire.StepNarrow
-		f.Proved = f.Proved && mine && r.Proved
-		f.Erased = f.Erased && mine && r.Erased
-	}
+	f.Hear(s.Run, replicas)
 	t := e.Store.Tally(e.Kind, s.Moved, s.Left)
 	f.Behind, f.Last = t.Behind, t.Last
 	for _, c := range e.Store.Callers(e.Kind) {

@@ -444,6 +444,7 @@ type Facts struct {
 	Missed []string // machines and paths that prevent narrowing, at most MaxNamed
 	Proved bool     // every live replica has verified that it refuses the retired value
 	Erased bool     // no live replica has the retired value on its host
+	Late   []string // the replicas that widen or narrow waits for, if the plane has several
 }
 
 // Quiet returns the start of the current period without uses of the retiring value.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -28,6 +29,8 @@ type URL struct {
 	Present func(ctx context.Context, host string) (refused bool, err error)
 	// Changed is called with all URLs that the certificate of the plane must cover.
 	Changed func(urls []string)
+	// Reports returns the reports of the replicas. It is nil on a plane without replicas.
+	Reports func(ctx context.Context, kind string, since time.Time) ([]rotation.Replica, error)
 
 	mu    sync.Mutex
 	plane datadir.Plane
@@ -99,6 +102,26 @@ func (u *URL) Heard(host string) bool {
 	return first
 }
 
+// Follow implements rotation.Follower. An owner reaches only one replica at the new URL. The others
+// learn of this from the report of that replica.
+func (u *URL) Follow(ctx context.Context, s rotation.State) error {
+	if u.Reports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
+		return nil
+	}
+	reports, err := u.Reports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaLives))
+	if slices.ContainsFunc(reports, func(r rotation.Replica) bool { return slices.Contains(r.Versions, s.Run.To) }) {
+		u.Heard(u.now.Load().coming)
+	}
+	return err
+}
+
+// Hold stores the content of plane.json for the next Apply.
+func (u *URL) Hold(p datadir.Plane) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.plane = p
+}
+
 // Load implements rotation.Material. It reads the URL in use from plane.json, and the other URL of
 // a running rotation from the store.
 func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
@@ -111,11 +134,7 @@ func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hol
 		return primary, nil, nil, err
 	}
 	primary, secondary = loaded(s, digest(p.URL), func(secret.Digest) bool { return true })
-	return primary, secondary, func() {
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		u.plane = p
-	}, nil
+	return primary, secondary, func() { u.Hold(p) }, nil
 }
 
 // Make implements rotation.Material. For a URL, it creates nothing. It returns the version and the
@@ -243,9 +262,7 @@ func (u *URL) Erase(keep int64) error {
 	if err != nil {
 		return err
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.plane = p
+	u.Hold(p)
 	return nil
 }
 

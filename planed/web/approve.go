@@ -16,9 +16,8 @@ import (
 
 // start is GET /approve.
 func (p *Pages) start(w http.ResponseWriter, r *http.Request) {
-	v, ok := p.visitor(r)
+	v, ok := p.visitor(w, r, http.StatusOK)
 	if !ok {
-		p.signedOut(w, http.StatusOK)
 		return
 	}
 	p.show(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})

@@ -51,9 +51,8 @@ func badAddress(part string) error {
 // in views.html. The read function supplies the template's data, and may return data along with a *refusal.
 func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v, ok := p.visitor(r)
+		v, ok := p.visitor(w, r, http.StatusOK)
 		if !ok {
-			p.signedOut(w, http.StatusOK)
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)

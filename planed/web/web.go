@@ -14,7 +14,7 @@
 //
 // # Other sites
 //
-//   - A form needs a token that is an HMAC of the browser's cookie under a per-process key. If the browser
+//   - A form needs a token that is an HMAC of the browser's cookie under a key of the plane. If the browser
 //     reports the origin of the form, that origin must be this plane. This also applies to signing in, so
 //     nobody can be signed in as another person without pressing the button with that name.
 //   - No page can be shown in a frame, and forms can only be sent to this plane.
@@ -88,6 +88,10 @@ type Config struct {
 	// Deciding is called before each approval or denial. If the person has made too many changes, it
 	// returns how long they must wait. If Deciding is nil, there is no limit.
 	Deciding func(session secret.Digest, who store.Principal) (wait time.Duration)
+	// Key is the key of the form tokens, which replicas share. nil means a random one.
+	Key *[32]byte
+	// Ready reports whether this replica is up to date. It can be nil.
+	Ready func() bool
 }
 
 // Life is how long a browser session lasts.
@@ -116,7 +120,9 @@ type Pages struct {
 // New returns the pages.
 func New(c Config) *Pages {
 	p := &Pages{Config: c, pages: template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))}
-	rand.Read(p.key[:])
+	if rand.Read(p.key[:]); c.Key != nil {
+		p.key = *c.Key
+	}
 	var err error
 	if p.style, err = files.ReadFile("style.css"); err != nil {
 		panic(err) // cannot happen, because the stylesheet is embedded
@@ -164,9 +170,12 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
+		if p.Ready != nil && !p.Ready() {
+			p.unavailable(w)
+			return
+		}
 		if p.running.Add(1) > maxAtOnce {
 			p.running.Add(-1)
-			h.Set("Retry-After", "5")
 			p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
 			return
 		}
@@ -203,6 +212,9 @@ func (p *Pages) show(w http.ResponseWriter, status int, v page) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	if status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "5")
+	}
 	w.WriteHeader(status)
 	w.Write([]byte(b.String())) // ignore the error: the browser has closed the connection
 }
@@ -217,15 +229,25 @@ func (v visitor) by() machine.By {
 	return machine.By{Actor: "person:" + v.Person, Person: v.Person, Owner: v.Role == wire.RoleOwner, Session: v.session}
 }
 
-// visitor returns the signed-in person.
-func (p *Pages) visitor(r *http.Request) (visitor, bool) {
+// visitor returns the signed-in person. If there is none, it answers the request with the given status.
+func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (visitor, bool) {
 	c, err := r.Cookie(cookieSession)
 	if err != nil || c.Value == "" {
+		p.signedOut(w, status)
 		return visitor{}, false
 	}
 	d := secret.Of(c.Value).Digest()
 	who, err := p.Store.Browser(r.Context(), d, p.Now())
+	if errors.Is(err, store.ErrNotFound) {
+		p.signedOut(w, status)
+	} else if err != nil {
+		p.unavailable(w)
+	}
 	return visitor{who, d}, err == nil
+}
+
+func (p *Pages) unavailable(w http.ResponseWriter) {
+	p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane cannot answer now. Try again later."})
 }
 
 // token derives a form token from a cookie value.
@@ -254,9 +276,8 @@ func (p *Pages) ours(r *http.Request, want string) bool {
 // from other sites.
 func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v, ok := p.visitor(r)
+		v, ok := p.visitor(w, r, http.StatusUnauthorized)
 		if !ok {
-			p.signedOut(w, http.StatusUnauthorized)
 			return
 		}
 		if err := r.ParseForm(); err != nil {
@@ -282,7 +303,7 @@ func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
 	owner, err := p.Store.LinkOwner(r.Context(), secret.Of(link).Digest(), p.Now())
 	if err != nil {
-		p.deadLink(w)
+		p.refuseLink(w, err)
 		return
 	}
 	var raw [32]byte
@@ -295,7 +316,12 @@ func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 // linkForm is how long the button on the sign-in page works.
 const linkForm = 5 * time.Minute
 
-func (p *Pages) deadLink(w http.ResponseWriter) {
+func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
+	if !errors.Is(err, store.ErrNotFound) {
+		p.Log.Error("cannot sign in", "error", err.Error())
+		p.unavailable(w)
+		return
+	}
 	p.show(w, http.StatusNotFound, page{Title: "Sign in", Form: "how", Bad: true, Message: "This link is no longer valid. A link works once and for two minutes."})
 }
 
@@ -310,10 +336,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	now := p.Now()
 	who, err := p.Store.SpendLink(r.Context(), secret.Of(r.PostFormValue("link")).Digest(), session.Digest(), now, now.Add(Life))
 	if err != nil {
-		if !errors.Is(err, store.ErrNotFound) {
-			p.Log.Error("cannot sign in", "error", err.Error())
-		}
-		p.deadLink(w)
+		p.refuseLink(w, err)
 		return
 	}
 	p.Log.Info("signed in to the web pages", "person", who.Name)

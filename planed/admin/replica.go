@@ -1,0 +1,30 @@
+package admin
+
+import "fleet.example/fleet/core/wire"
+
+// Replica is the last report of one planed process on a PostgreSQL plane.
+type Replica struct {
+	Name       string    `json:"name"`
+	Self       bool      `json:"self"` // this replica has answered planed status
+	State      string    `json:"state"`
+	Version    string    `json:"version"`
+	StartedAt  wire.Time `json:"started_at"`
+	ReportedAt wire.Time `json:"reported_at"`
+	// Accepts has the versions that the replica accepts, by kind of material.
+	Accepts map[string][]int64 `json:"accepts"`
+	// Waiting says what the replica waits for.
+	Waiting []string `json:"waiting"`
+	// Settings has the flags of planed serve that should be equal on all replicas.
+	Settings map[string]string `json:"settings"`
+	// AuditCopied is the last entry that the replica's audit sink has copied, or nil without a sink.
+	AuditCopied *uint64 `json:"audit_copied,omitempty"`
+}
+
+// The states of a Replica.
+const (
+	ReplicaServing = "serving"
+	ReplicaWaiting = "waiting" // it cannot use the database
+	ReplicaStopped = "stopped"
+	ReplicaSilent  = "silent"  // it has not reported for 30 seconds
+	ReplicaUnknown = "unknown" // the replica that answers cannot use the database
+)

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/login"
+	"fleet.example/fleet/planed/store"
+)
+
+var errCutOff = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
+	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the host of the plane to see why"}}
+
+// unavailable reports whether the store gave no answer. Such an error says nothing about the caller.
+func unavailable(err error) bool {
+	return errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) || errors.Is(err, store.ErrClosed) ||
+		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+}
+
+// upToDate returns an error unless this replica knows enough to judge the request. A replica that would
+// refuse the gate token or the host name first reads whether another replica has made them valid.
+func (a *API) upToDate(rt *Route, c *call) error {
+	switch {
+	case a.Member == nil:
+		return nil
+	case !a.Member.Ready():
+		return errCutOff
+	case !rt.Who.gated():
+		return nil
+	}
+	_, refused := a.Place.Judge(c.r.Host)
+	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
+		_, ok := a.Gate.Judge(h[0])
+		refused = !ok
+	}
+	if refused && c.ctx().Value(proof{}) == nil {
+		return a.refresh(c)
+	}
+	return nil
+}
+
+// refresh waits until this replica knows the material of the other replicas.
+func (a *API) refresh(c *call) error {
+	if a.Member == nil {
+		return nil
+	}
+	return a.Member.Refresh(c.ctx())
+}
+
+// useNonce returns login.ErrNonce if any replica has accepted this use of a nonce before.
+func (a *API) useNonce(c *call, s login.Signed) error {
+	if err := a.nonces.Use(s); err != nil || a.Member == nil {
+		return err
+	}
+	id, expires := s.ID()
+	first, err := a.Member.Board.FirstUse(c.ctx(), id, expires)
+	if err != nil {
+		a.nonces.Forget(s)
+	} else if !first {
+		err = login.ErrNonce
+	}
+	return err
+}

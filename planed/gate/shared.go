@@ -1,0 +1,168 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/rotation"
+)
+
+// Shared is the gate material of one replica among several. The state of the rotation decides which
+// tokens exist, and the files follow it. Files change the state in only two cases: they contain a
+// version that the plane has never had, or a person rearranged the tokens in use and sent SIGHUP. An
+// outdated file therefore ends no rotation.
+//
+// The replicas pass the values through a pool. A value is in the pool before its digest is in the state.
+type Shared struct {
+	Material
+	Store rotation.Store
+	Log   hclog.Logger
+	// Pool changes the pool atomically and returns it. change reports whether it changed anything.
+	Pool func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error)
+}
+
+// exchange adds tokens to the pool, removes the retired ones, and returns the pool.
+func (g Shared) exchange(ctx context.Context, s rotation.State, add ...*token) (pool []*token, err error) {
+	values, err := g.Pool(ctx, func(values *[]wire.CredentialGate) bool {
+		before := slices.Clone(*values)
+		for _, t := range add {
+			if t == nil {
+				continue
+			}
+			if v := (wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}); !slices.Contains(*values, v) {
+				*values = append(*values, v)
+			}
+		}
+		// s can be outdated, but a version that is retired in s stays retired.
+		*values = slices.DeleteFunc(*values, func(v wire.CredentialGate) bool {
+			unmade := s.Running() && s.Run.To == v.Version && s.Run.ToDigest.IsZero()
+			return v.Version <= s.High && !unmade && !kept(s, &token{v.Version, secret.Of(v.Value)})
+		})
+		return !slices.Equal(before, *values)
+	})
+	for _, v := range values {
+		pool = append(pool, &token{v.Version, secret.Of(v.Value)})
+	}
+	return pool, err
+}
+
+func kept(s rotation.State, t *token) bool { return slices.Contains(s.Kept(), t.holding()) }
+
+// arrange returns the files that the state asks for. ok is false if a token is missing.
+func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
+	places := []**token{&f.primary, &f.secondary}
+	for n, h := range s.Kept() {
+		i := slices.IndexFunc(tokens, func(t *token) bool { return t.holding() == h })
+		if i < 0 {
+			return f, false
+		}
+		*places[n] = tokens[i]
+	}
+	return f, f.primary != nil
+}
+
+func (f Files) same(other Files) bool {
+	same := func(a, b *token) bool { return a == b || a != nil && b != nil && a.holding() == b.holding() }
+	return same(f.primary, other.primary) && same(f.secondary, other.secondary)
+}
+
+// ahead reports whether the files contain a version that the plane has never had.
+func (f Files) ahead(s rotation.State) bool {
+	return f.primary.version > s.High || f.secondary != nil && f.secondary.version > s.High
+}
+
+func (g *Gate) files() Files {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.held
+}
+
+// Load implements rotation.Material. For outdated files, it returns the tokens of the state.
+func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+	ctx := context.Background()
+	found, err := g.Read()
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	s, err := g.Store.RotationState(ctx, wire.MaterialGate)
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	pool, err := g.exchange(ctx, s, found.primary, found.secondary)
+	if err != nil {
+		return primary, nil, nil, err
+	}
+	use, held := found, g.files()
+	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
+	edited := held.primary != nil && !held.untidy && !found.same(held)
+	switch current, ok := arrange(s, pool); {
+	case !ok: // no other replica has run since a restore or a migration, so these files decide
+	case found.primary.version > s.High:
+		if retired {
+			use.secondary = nil
+		}
+	case !s.Running() && kept(s, found.primary) && !retired && (edited || found.ahead(s)):
+	case !found.same(current):
+		g.Log.Warn("the gate token files do not match the plane; using the tokens of the other replicas", "found", found.primary.version, "current", s.Target())
+		use = current
+	}
+	primary, secondary = use.Holdings()
+	return primary, secondary, func() { g.Hold(found) }, nil
+}
+
+// Make implements rotation.Material. All replicas choose the token that reached the pool first.
+func (g Shared) Make(version int64) (rotation.Holding, error) {
+	var made token
+	_, err := g.Pool(context.Background(), func(values *[]wire.CredentialGate) bool {
+		if i := slices.IndexFunc(*values, func(v wire.CredentialGate) bool { return v.Version == version }); i >= 0 {
+			made = token{version, secret.Of((*values)[i].Value)}
+			return false
+		}
+		made = token{version, secret.New(prefix)}
+		*values = append(*values, wire.CredentialGate{Version: version, Value: made.value.Reveal()})
+		return true
+	})
+	return made.holding(), err
+}
+
+// Follow implements rotation.Follower. A replica that cannot write its files still accepts the right
+// tokens. Erase then reports the problem.
+func (g Shared) Follow(ctx context.Context, s rotation.State) error {
+	pool, err := g.exchange(ctx, s, g.tokens()...)
+	if err != nil {
+		return err
+	}
+	f, ok := arrange(s, pool)
+	if !ok {
+		return errors.New("no replica has shared the current gate token")
+	}
+	if f.same(g.files()) {
+		return nil
+	}
+	if found, err := g.Read(); err == nil && found.ahead(s) {
+		f.untidy = true // a person has written a new token, and has not sent SIGHUP yet
+	} else if err := g.write(f); err != nil {
+		g.Log.Error("cannot write the gate token", "error", explainReadOnly(err).Error())
+		f.untidy = true
+	}
+	g.Hold(f)
+	return nil
+}
+
+// write replaces the files. After a crash in between, they are outdated but can be read.
+func (g Shared) write(f Files) error {
+	err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary))
+	if err == nil {
+		err = durable.WriteFile(g.primary, f.primary.line(), 0o600)
+	}
+	if err == nil && f.secondary != nil {
+		err = durable.WriteFile(g.secondary, f.secondary.line(), 0o600)
+	}
+	return err
+}

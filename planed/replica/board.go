@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"crypto/cipher"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/crypto/chacha20poly1305"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store"
+)
+
+// ErrForeign is the error for a record that this replica's key does not open.
+var ErrForeign = errors.New("the database belongs to another plane, or its replicas have another " + datadir.FileReplicaKey)
+
+// Board reads and writes the sealed records of a plane. It is safe for concurrent use.
+type Board struct {
+	store store.Replicas
+	key   secret.Text
+	aead  cipher.AEAD
+}
+
+// OpenBoard reads the key in a data directory, and verifies that the other replicas have the same
+// one. The first replica of a plane creates the key.
+func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, error) {
+	founded, err := st.Shared(ctx, recordFiles)
+	if err != nil {
+		return nil, err
+	}
+	path, fresh := filepath.Join(dir, datadir.FileReplicaKey), secret.New("fr_").Reveal()
+	refuse := func(err error) error {
+		return fault.New(fault.Refused, "replica_key", "cannot join the replicas of this database: %w", err).
+			WithHint("check that --postgres-dsn-file names the database of this plane; then copy %s from another replica to %s, with mode 0600", datadir.FileReplicaKey, path)
+	}
+	text, err := durable.ReadPrivate(path, 1<<10)
+	if errors.Is(err, fs.ErrNotExist) && len(founded) == 0 {
+		text = []byte(fresh + "\n")
+		err = durable.CreateFile(path, text, 0o600)
+	}
+	if text = bytes.TrimSpace(textfile.Decode(text)); err == nil && len(text) != len(fresh) {
+		err = errors.New(path + " does not contain a key")
+	}
+	if err != nil {
+		return nil, refuse(err)
+	}
+	b := &Board{store: st, key: secret.Of(string(text))}
+	if b.aead, err = chacha20poly1305.NewX(b.Key("records")[:]); err != nil {
+		return nil, err
+	}
+	for _, r := range founded {
+		if _, err := b.open(r); err != nil {
+			return nil, refuse(err)
+		}
+	}
+	return b, nil
+}
+
+// Key returns a key for one purpose. The key is the same on all replicas.
+func (b *Board) Key(purpose string) *[32]byte {
+	h := hmac.New(sha256.New, []byte(b.key.Reveal()))
+	h.Write([]byte(purpose))
+	return (*[32]byte)(h.Sum(nil))
+}
+
+func (b *Board) open(r store.Record) ([]byte, error) {
+	if n := b.aead.NonceSize(); len(r.Value) >= n {
+		if plain, err := b.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
+			return plain, nil
+		}
+	}
+	return nil, ErrForeign
+}
+
+// read returns a record with its value opened. A missing record has no value.
+func (b *Board) read(ctx context.Context, name string) (store.Record, error) {
+	found, err := b.store.Shared(ctx, name)
+	for _, r := range found {
+		if r.Name == name && err == nil {
+			r.Value, err = b.open(r)
+			return r, err
+		}
+	}
+	return store.Record{Name: name}, err
+}
+
+// write seals and writes a record. The seal covers the name, so records cannot be swapped.
+func (b *Board) write(ctx context.Context, r store.Record) error {
+	nonce := make([]byte, b.aead.NonceSize())
+	rand.Read(nonce)
+	r.Value = b.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
+	return b.store.Share(ctx, r)
+}
+
+// Update changes a record atomically, and returns the result. change reports whether it has changed
+// the value. It is called again if another replica wrote first.
+func Update[T any](ctx context.Context, b *Board, name string, change func(*T) bool) (T, error) {
+	for {
+		var v T
+		r, err := b.read(ctx, name)
+		if err == nil && r.Value != nil {
+			err = json.Unmarshal(r.Value, &v)
+		}
+		if err != nil || !change(&v) {
+			return v, err
+		}
+		if r.Value, err = json.Marshal(v); err == nil {
+			err = b.write(ctx, r)
+		}
+		if !errors.Is(err, store.ErrChanged) {
+			return v, err
+		}
+	}
+}
+
+// FirstUse records the use of a nonce, and reports whether no replica has recorded it before.
+func (b *Board) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
+	const skew = 5 * time.Minute // a replica with a slow clock accepts the nonce for longer
+	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
+	if errors.Is(err, store.ErrChanged) {
+		return false, nil
+	}
+	return err == nil, err
+}

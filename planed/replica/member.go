@@ -1,0 +1,207 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	roundEvery = time.Second
+	roundGap   = 50 * time.Millisecond // limits the reads that strangers can cause through Refresh
+	trustFor   = 10 * time.Second      // how long a replica serves after its last good round
+	listedFor  = time.Hour             // how long the status lists a replica that no longer reports
+
+	prefixReplica = "replica/"
+)
+
+// Member is one running replica. In rounds, it catches up with the store and reports about itself.
+type Member struct {
+	Board *Board
+	Log   hclog.Logger
+	// CatchUp brings the memory of the replica up to date with the store.
+	CatchUp func(context.Context) error
+	// Describe returns the report of this replica, without State and ReportedAt.
+	Describe func() admin.Replica
+
+	kick     chan struct{}
+	reported atomic.Pointer[time.Time] // start of the last round that reported
+
+	mu      sync.Mutex
+	next    *round          // has not begun yet
+	failure error           // of the last round
+	others  []admin.Replica // as last read
+	twin    time.Time       // when another process last reported under this replica's name
+}
+
+type round struct {
+	done chan struct{}
+	err  error
+}
+
+// Join runs the first round. It must be called before all other methods.
+func (m *Member) Join(ctx context.Context) error {
+	m.kick, m.next = make(chan struct{}, 1), &round{done: make(chan struct{})}
+	m.reported.Store(new(time.Time))
+	return m.round(ctx)
+}
+
+// Run runs rounds until ctx ends. Then it tells the other replicas that this one has stopped.
+func (m *Member) Run(ctx context.Context) {
+	sweep := time.NewTicker(time.Minute)
+	defer sweep.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+			defer cancel()
+			m.report(ctx, admin.ReplicaStopped) // after an error, the others notice the silence
+			return
+		case <-sweep.C:
+			m.Board.store.SweepShared(ctx, time.Now()) // after an error, the next sweep does the work
+		case <-m.kick:
+		case <-time.After(roundEvery):
+		}
+		m.round(ctx)
+		time.Sleep(roundGap)
+	}
+}
+
+func (m *Member) round(running context.Context) error {
+	ctx, cancel := context.WithTimeout(running, trustFor)
+	defer cancel()
+	m.mu.Lock()
+	r, began := m.next, time.Now()
+	m.next = &round{done: make(chan struct{})}
+	m.mu.Unlock()
+	r.err = m.CatchUp(ctx)
+	close(r.done)
+
+	err := r.err
+	if err == nil && began.Sub(*m.reported.Load()) >= roundEvery {
+		if err = m.report(ctx, admin.ReplicaServing); err == nil {
+			m.reported.Store(&began)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && m.failure == nil && running.Err() == nil {
+		m.Log.Error("this replica cannot keep up with the database", "error", err.Error())
+	} else if err == nil && m.failure != nil {
+		m.Log.Info("this replica is up to date again")
+	}
+	m.failure = err
+	return err
+}
+
+// reports returns the last report of each replica, and the revisions of their records by name.
+func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
+	records, err := m.Board.store.Shared(ctx, prefixReplica)
+	revisions = map[string]int64{}
+	for _, record := range records {
+		var r admin.Replica
+		plain, err := m.Board.open(record)
+		if err = cmp.Or(err, json.Unmarshal(plain, &r)); err != nil {
+			return nil, nil, err
+		}
+		if r.State == admin.ReplicaServing && time.Since(r.ReportedAt.Time) > rotation.ReplicaLives {
+			r.State = admin.ReplicaSilent
+		}
+		all, revisions[r.Name] = append(all, r), record.Revision
+	}
+	return all, revisions, err
+}
+
+// report reads the reports of the other replicas, and writes that of this one.
+func (m *Member) report(ctx context.Context, state string) error {
+	all, revisions, err := m.reports(ctx)
+	if err != nil {
+		return err
+	}
+	me := m.self(state)
+	mine := store.Record{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(listedFor)}
+	twin := !m.reported.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && process(r) != process(me) })
+	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
+	m.mu.Lock()
+	if m.others = others; twin {
+		m.twin = time.Now()
+	}
+	m.mu.Unlock()
+	if mine.Value, err = json.Marshal(me); err != nil {
+		return err
+	}
+	return m.Board.write(ctx, mine)
+}
+
+// process identifies one run of a replica.
+func process(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedAt.UnixMilli()) }
+
+func (m *Member) self(state string) admin.Replica {
+	me := m.Describe()
+	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.twin) < trustFor {
+		me.Waiting = append(me.Waiting, "a name of its own: another process has the same --replica-name")
+	}
+	return me
+}
+
+// Ready reports whether the replica has recently read and written the store. It takes no lock.
+func (m *Member) Ready() bool { return time.Since(*m.reported.Load()) < trustFor }
+
+// Refresh waits until the replica knows everything that the store contained at the time of the call.
+// Concurrent calls share one read. Errors wrap store.ErrStorage.
+func (m *Member) Refresh(ctx context.Context) (err error) {
+	m.mu.Lock()
+	r := m.next
+	m.mu.Unlock()
+	select {
+	case m.kick <- struct{}{}:
+	default:
+	}
+	ctx, cancel := context.WithTimeout(ctx, trustFor/2)
+	defer cancel()
+	select {
+	case <-r.done:
+		err = r.err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("%w: this replica is not up to date: %s", store.ErrStorage, err)
+	}
+	return nil
+}
+
+// Replicas returns this replica, and then the others by name, as last read.
+func (m *Member) Replicas() []admin.Replica {
+	me := m.self(admin.ReplicaServing)
+	me.Self, me.ReportedAt.Time = true, *m.reported.Load()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.failure != nil {
+		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database: "+m.failure.Error())
+	} else if !m.Ready() {
+		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database to answer")
+	}
+	others := slices.SortedFunc(slices.Values(m.others), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })
+	if me.State != admin.ReplicaServing {
+		for i := range others {
+			others[i].State = admin.ReplicaUnknown
+		}
+	}
+	return append([]admin.Replica{me}, others...)
+}

@@ -1,0 +1,52 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"maps"
+	"time"
+)
+
+// ticketPeriod is how long one key encrypts new session tickets. It decrypts them for another period.
+const ticketPeriod = 12 * time.Hour
+
+// Tickets lets a client resume on one replica a TLS session that began on another. The keys are
+// random, and old ones are removed.
+type Tickets struct {
+	keys   tls.Config // holds only the keys
+	period int64
+}
+
+// Use makes a listener use the shared keys. SetSessionTicketKeys would not work, because net/http
+// copies the configuration.
+func (t *Tickets) Use(c *tls.Config) {
+	c.WrapSession, c.UnwrapSession = t.keys.EncryptTicket, t.keys.DecryptTicket
+}
+
+// Rotate changes the keys if a new period has begun. The key of the next period is accepted early, because
+// the replicas do not change at the same instant. Calls must not overlap.
+func (t *Tickets) Rotate(ctx context.Context, b *Board, now time.Time) error {
+	period := now.UnixNano() / int64(ticketPeriod)
+	if period == t.period {
+		return nil
+	}
+	var keys [][32]byte
+	_, err := Update(ctx, b, "tickets", func(all *map[int64][32]byte) bool {
+		before := *all
+		*all, keys = map[int64][32]byte{}, nil
+		for _, p := range []int64{period, period + 1, period - 1} {
+			key, ok := before[p]
+			if !ok {
+				rand.Read(key[:])
+			}
+			(*all)[p], keys = key, append(keys, key)
+		}
+		return !maps.Equal(before, *all)
+	})
+	if err == nil {
+		t.keys.SetSessionTicketKeys(keys)
+		t.period = period
+	}
+	return err
+}

@@ -1,0 +1,131 @@
+package rotation
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// Follower is a Material that gets values from other replicas.
+type Follower interface {
+	// Follow brings the values of the state to this host. The engine calls it before each Apply.
+	Follow(context.Context, State) error
+}
+
+// Kept returns the values that a host must have: the primary one, and then the secondary one.
+func (s *State) Kept() []Holding {
+	kept := []Holding{{s.Version, s.Digest}, {s.Second, s.SecondDigest}}
+	if s.Running() {
+		kept = []Holding{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
+	}
+	return slices.DeleteFunc(kept, func(h Holding) bool {
+		return h.Digest.IsZero() || s.Running() && !s.Run.ProvedAt.IsZero() && h.Version != s.Target()
+	})
+}
+
+// position is the part of a state that decides what a replica keeps, accepts and hands out.
+type position struct {
+	version, second, high int64
+	step                  string
+	to                    secret.Digest
+	back, proved          bool
+}
+
+func (s *State) position() position {
+	p := position{version: s.Version, second: s.Second, high: s.High}
+	if r := s.Run; s.Running() {
+		p.step, p.to, p.back, p.proved = r.Step, r.ToDigest, r.Back, !r.ProvedAt.IsZero()
+	}
+	return p
+}
+
+// errMoved means that another replica changed the state while this one read its files.
+var errMoved = errors.New("the rotation has moved on")
+
+// apply makes this replica act on a state. The caller holds e.pass.
+func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err error) {
+	if f, ok := e.Material.(Follower); ok {
+		if err := f.Follow(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	versions = e.Material.Apply(s)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.applied != s.position() {
+		e.waiting, e.reported = "", time.Time{}
+	}
+	e.applied, e.accepted = s.position(), versions
+	return versions, nil
+}
+
+// CatchUp applies the changes that other replicas have made to the state.
+func (e *Engine) CatchUp(ctx context.Context) error {
+	s, err := e.Store.RotationState(ctx, e.Kind)
+	e.mu.Lock()
+	current := e.applied == s.position()
+	e.mu.Unlock()
+	if err != nil || current {
+		return err
+	}
+	e.pass.Lock()
+	defer e.pass.Unlock()
+	defer e.Kick()
+	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // a pass may have applied a later state
+		_, err = e.apply(ctx, s)
+	}
+	return err
+}
+
+// Progress returns the versions that this replica accepts, and what a running rotation waits for.
+func (e *Engine) Progress() (accepted []int64, waiting string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.accepted, e.waiting
+}
+
+// Withdraw tells the other replicas not to wait for this one. Call it after Run has returned.
+func (e *Engine) Withdraw(ctx context.Context) error {
+	return e.Store.Report(ctx, Replica{ID: e.Replica, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaLives)})
+}
+
+// WaitsFor says what the running rotation waits for.
+func (s *State) WaitsFor(f Facts, now time.Time) string {
+	who := "every running plane"
+	if len(f.Late) > 0 {
+		who = "the replica " + strings.Join(f.Late, " and ")
+	}
+	switch step := s.Run.Step; {
+	case step == wire.StepWiden:
+		return who + " to accept both versions"
+	case step == wire.StepNarrow:
+		return who + " to refuse and erase the old version"
+	case step == wire.StepRoll || f.Behind > 0:
+		return "machines to use the new version"
+	}
+	return "the old version to be unused for " + f.Flat.String() + ", so far " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
+}
+
+// Hear sets the facts that come from the reports of the live replicas about a run.
+func (f *Facts) Hear(run *Run, replicas []Replica) {
+	f.Ready, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
+	for _, r := range replicas {
+		ready := slices.Contains(r.Versions, run.From) && slices.Contains(r.Versions, run.To)
+		narrows := r.Run.Equal(run.StartedAt) && r.Step == wire.StepNarrow
+		proved, erased := narrows && r.Proved, narrows && r.Erased
+		f.Ready, f.Proved, f.Erased = f.Ready && ready, f.Proved && proved, f.Erased && erased
+		done := ready
+		if run.Step == wire.StepNarrow {
+			done = proved && (erased || run.ProvedAt.IsZero())
+		}
+		if !done && len(replicas) > 1 {
+			f.Late = append(f.Late, r.ID)
+		}
+	}
+	slices.Sort(f.Late)
+}
