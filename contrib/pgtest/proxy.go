@@ -16,7 +16,8 @@ type Proxy struct {
 
 	mu      sync.Mutex
 	changed sync.Cond
-	target  string
+	targets []string
+	turn    int
 	conns   map[net.Conn]bool
 	faults  faults
 }
@@ -28,12 +29,15 @@ type faults struct {
 }
 
 // StartProxy starts a proxy on 127.0.0.1 for the server at target.
-func StartProxy(target string) (*Proxy, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+func StartProxy(target string) (*Proxy, error) { return StartBalancer("127.0.0.1:0", target) }
+
+// StartBalancer starts a proxy at addr that gives each connection to the next target that listens.
+func StartBalancer(addr string, targets ...string) (*Proxy, error) {
+	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
-	p := &Proxy{Addr: l.Addr().String(), listener: l, target: target, conns: map[net.Conn]bool{}}
+	p := &Proxy{Addr: l.Addr().String(), listener: l, targets: targets, conns: map[net.Conn]bool{}}
 	p.changed.L = &p.mu
 	p.running.Go(func() {
 		for {
@@ -67,7 +71,7 @@ func (p *Proxy) Heal() { p.set(faults{}) }
 func (p *Proxy) Redirect(target string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.target = target
+	p.targets = []string{target}
 }
 
 // Close closes the listener and all connections.
@@ -91,7 +95,8 @@ func (p *Proxy) set(f faults) {
 
 func (p *Proxy) serve(client net.Conn) {
 	p.mu.Lock()
-	target, cut := p.target, p.faults.cut
+	p.turn++
+	targets, turn, cut := p.targets, p.turn, p.faults.cut
 	p.conns[client] = true
 	p.mu.Unlock()
 	defer func() {
@@ -103,12 +108,13 @@ func (p *Proxy) serve(client net.Conn) {
 	if cut {
 		return
 	}
-	server, err := net.DialTimeout("tcp", target, patience)
-	if err != nil {
-		return
+	for i := range targets {
+		if server, err := net.DialTimeout("tcp", targets[(turn+i)%len(targets)], patience); err == nil {
+			p.running.Go(func() { p.forward(server, client, true) })
+			p.forward(client, server, false)
+			return
+		}
 	}
-	p.running.Go(func() { p.forward(server, client, true) })
-	p.forward(client, server, false)
 }
 
 func (p *Proxy) forward(to, from net.Conn, toServer bool) {

@@ -45,7 +45,8 @@ type Status struct {
 	Keep         int64          `json:"keep_connections"`
 	StoreBytes   int64          `json:"store_bytes"`
 	StoreQueued  int            `json:"store_queued"`
-	StoreError   string         `json:"store_error,omitempty"` // error of the last write; empty if it succeeded
+	StoreError   string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
+	StoreUnread  bool           `json:"store_unread,omitempty"` // the database is away, so the counts and the audit head are unknown
 	StoreFlushed *wire.Time     `json:"store_flushed_at"`
 	AuditHead    wire.AuditHead `json:"audit_head"`
 	AuditEntries int64          `json:"audit_entries"` // number of audit entries in the store

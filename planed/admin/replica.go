@@ -1,6 +1,12 @@
 package admin
 
-import "fleet.example/fleet/core/wire"
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/wire"
+)
 
 // Replica is the last report of one planed process on a PostgreSQL plane.
 type Replica struct {
@@ -28,3 +34,15 @@ const (
 	ReplicaSilent  = "silent"  // it has not reported for 30 seconds
 	ReplicaUnknown = "unknown" // the replica that answers cannot use the database
 )
+
+// Differences describes each setting in which a serving replica differs from the first one in the list.
+func Differences(all []Replica) (found []string) {
+	for _, r := range all {
+		for _, flag := range slices.Sorted(maps.Keys(r.Settings)) {
+			if own, known := all[0].Settings[flag]; known && own != r.Settings[flag] && r.State == ReplicaServing {
+				found = append(found, fmt.Sprintf("--%s is %s on %s, but %s on %s", flag, own, all[0].Name, r.Settings[flag], r.Name))
+			}
+		}
+	}
+	return found
+}

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,19 +76,23 @@ func statusCommand() *command.Command {
 func printStatus(out *command.Text, s admin.Status) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }
+	stored := line
+	if s.StoreUnread {
+		stored = func(k, _ string, _ ...any) { line(k, "unknown") }
+	}
 	line("url", "%s", s.URL)
 	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt)
 	if s.CAPin != "" {
 		line("ca_pin", "%s", s.CAPin)
 	}
-	line("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
-	line("principals", "%d people, %d tokens", s.Persons, s.Tokens)
+	stored("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
+	stored("principals", "%d people, %d tokens", s.Persons, s.Tokens)
 	line("interval", "%gs, minimum %gs", s.IntervalS, s.MinGapS)
 	if s.TestFloorS > 0 {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
 	}
 	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.Keep)
-	line("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueued)
+	stored("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueued)
 	if g := s.Gate; g != nil {
 		words := fmt.Sprintf("version %d", g.Version)
 		if g.Retiring != 0 {
@@ -106,13 +112,29 @@ func printStatus(out *command.Text, s admin.Status) error {
 	if s.StoreError != "" {
 		line("store_error", "%s", s.StoreError)
 	}
-	line("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
-	line("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
+	stored("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
+	stored("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
 	if s.Notify != "" {
 		line("notify", "the program has failed: %s", s.Notify)
 	}
 	if s.AuditSink != "" {
 		line("audit_sink", "%s", s.AuditSink)
+	}
+	for _, r := range s.Replicas {
+		name, accepts := r.Name, ""
+		if r.Self {
+			name += " (this one)"
+		}
+		for _, kind := range slices.Sorted(maps.Keys(r.Accepts)) {
+			accepts += fmt.Sprintf(", %s %v", kind, r.Accepts[kind])
+		}
+		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.UTC().Format(time.RFC3339))
+		for _, words := range r.Waiting {
+			line("", "  waits for %s", words)
+		}
+	}
+	for _, words := range admin.Differences(s.Replicas) {
+		line("differs", "%s", words)
 	}
 	return flush()
 }

@@ -54,15 +54,16 @@ func (g Shared) exchange(ctx context.Context, s rotation.State, add ...*token) (
 
 func kept(s rotation.State, t *token) bool { return slices.Contains(s.Kept(), t.holding()) }
 
-// arrange returns the files that the state asks for. ok is false if a token is missing.
+// arrange returns the files that the state asks for. ok is false if an accepted token is missing.
 func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
 	places := []**token{&f.primary, &f.secondary}
-	for n, h := range s.Kept() {
+	for _, h := range s.Kept() {
 		i := slices.IndexFunc(tokens, func(t *token) bool { return t.holding() == h })
-		if i < 0 {
+		if i >= 0 {
+			*places[0], places = tokens[i], places[1:]
+		} else if s.Accepts(h.Version, h.Digest) {
 			return f, false
 		}
-		*places[n] = tokens[i]
 	}
 	return f, f.primary != nil
 }

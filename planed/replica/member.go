@@ -58,16 +58,13 @@ func (m *Member) Join(ctx context.Context) error {
 	return m.round(ctx)
 }
 
-// Run runs rounds until ctx ends. Then it tells the other replicas that this one has stopped.
+// Run runs rounds until ctx ends.
 func (m *Member) Run(ctx context.Context) {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-			defer cancel()
-			m.report(ctx, admin.ReplicaStopped) // after an error, the others notice the silence
 			return
 		case <-sweep.C:
 			m.Board.store.SweepShared(ctx, time.Now()) // after an error, the next sweep does the work
@@ -78,6 +75,9 @@ func (m *Member) Run(ctx context.Context) {
 		time.Sleep(roundGap)
 	}
 }
+
+// Leave tells the other replicas that this one has stopped. Call it after Run has returned.
+func (m *Member) Leave(ctx context.Context) error { return m.report(ctx, admin.ReplicaStopped) }
 
 func (m *Member) round(running context.Context) error {
 	ctx, cancel := context.WithTimeout(running, trustFor)

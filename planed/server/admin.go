@@ -13,14 +13,14 @@ import (
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"
 )
 
 // Status implements admin.Service.
 func (s *Server) Status(ctx context.Context) (admin.Status, error) {
-	st := s.store.Stats()
-	head, err := s.store.AuditHead(ctx)
-	if err != nil {
+	st, head, rot, err := s.storeStatus(ctx)
+	if err != nil && s.replica == nil {
 		return admin.Status{}, err
 	}
 	o := s.opts
@@ -39,11 +39,12 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	if c, err := s.certs.Certificate(); err == nil && c.Leaf != nil {
 		out.LeafExpires = wire.TimeOf(c.Leaf.NotAfter)
 	}
-	if s.gate != nil {
-		rot, err := s.store.RotationState(ctx, s.gateEngine.Kind)
-		if err != nil {
-			return admin.Status{}, err
-		}
+	if s.replica != nil {
+		out.Replicas = s.replica.Replicas()
+	}
+	if err != nil { // the status of a replica matters most while its database is away
+		out.StoreError, out.StoreUnread = err.Error(), true
+	} else if s.gate != nil {
 		g := &admin.Gate{Version: rot.Target(), Retiring: rot.Retiring(), Problem: s.gateEngine.Problem()}
 		if rot.Running() {
 			g.Rotation = rot.Run.Step
@@ -61,6 +62,17 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		}
 	}
 	return out, nil
+}
+
+// storeStatus reads what the status needs from the store.
+func (s *Server) storeStatus(ctx context.Context) (st store.Stats, head wire.AuditHead, gate rotation.State, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if head, err = s.store.AuditHead(ctx); err == nil {
+		gate, err = s.store.RotationState(ctx, wire.MaterialGate)
+		st = s.store.Stats()
+	}
+	return st, head, gate, err
 }
 
 // Check implements admin.Service.
@@ -114,6 +126,9 @@ func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.Audi
 	if s.sink != nil && s.sink.Copied() < through.Seq {
 		return admin.Pruned{}, fault.New(fault.Refused, wire.CodeConflict, "cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.Copied()).
 			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.Copied()+1)
+	}
+	if err := s.uncopied(through.Seq); err != nil {
+		return admin.Pruned{}, err
 	}
 	return pruneAudit(ctx, s.store, first, through)
 }

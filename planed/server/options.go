@@ -12,6 +12,7 @@ import (
 // Options are the settings of planed serve, checked and with defaults filled in.
 type Options struct {
 	Dir             string
+	Replica         string // name of this process among the replicas
 	Plane           datadir.Plane
 	Listen          []string
 	MTLSListen      string

@@ -37,6 +37,7 @@ import (
 	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/redact"
+	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"
 	"fleet.example/fleet/planed/store"
@@ -68,6 +69,7 @@ type Server struct {
 	place      *signed.URL
 	trust      *signed.Trust      // nil with --tls-cert
 	engines    []*rotation.Engine // one for each kind of material that can be rotated
+	replica    *asReplica         // nil unless the store is PostgreSQL
 
 	public  *http.Server
 	mtls    *http.Server // nil without --mtls-listen
@@ -138,6 +140,9 @@ func Start(o *Options) (_ *Server, err error) {
 	if err = durable.Sweep(o.Dir); err != nil {
 		return nil, err
 	}
+	if err = s.openReplica(); err != nil {
+		return nil, err
+	}
 	if s.authority, err = openAuthority(o.Dir, o.Plane); err != nil {
 		return nil, err
 	}
@@ -167,18 +172,32 @@ func Start(o *Options) (_ *Server, err error) {
 	if err = s.openMaterial(); err != nil {
 		return nil, err
 	}
+	var (
+		member  *replica.Member
+		duty    notify.Duty
+		formKey *[32]byte
+		ready   func() bool
+	)
+	if s.replica != nil {
+		member = &s.replica.Member
+		duty, formKey, ready = &replica.Duty{Member: member, Name: "notify"}, member.Board.Key("forms"), member.Ready
+		if err = s.join(); err != nil {
+			return nil, err
+		}
+	}
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log})
+			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty})
 		if err != nil {
 			return nil, err
 		}
 	}
 	s.api = api.New(api.Config{
-		Gate: s.gate, Place: s.place, Trust: s.trust,
+		Gate: s.gate, Place: s.place, Trust: s.trust, Member: member,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
+			Key: formKey, Ready: ready,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		Refused: s.pacer.Refused,
 		Keep:    func() bool { return s.conns.Load() <= o.KeepConnections },
@@ -268,6 +287,9 @@ func (s *Server) listen(mtls net.Listener) error {
 		}
 		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
 	}
+	if s.replica != nil {
+		s.replica.tickets.Use(s.public.TLSConfig) // the listener for mutual TLS resumes no sessions
+	}
 	for _, addr := range o.Listen {
 		l, err := listenTCP(addr, "--listen")
 		if err != nil {
@@ -344,6 +366,9 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if s.sink != nil {
 		s.wg.Go(func() { s.sink.Run(work, auditSource{s.store}) })
 	}
+	if s.replica != nil {
+		s.wg.Go(func() { s.replica.Run(work) })
+	}
 	if s.notifier != nil {
 		s.wg.Go(func() { s.notifier.Run(work) })
 	}
@@ -386,6 +411,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 	endWork()
 	s.wg.Wait()
+	s.withdraw()
 	durable.Remove(filepath.Join(o.Dir, datadir.FileSocket))
 	if e := s.store.Close(); e != nil {
 		err = errors.Join(err, fmt.Errorf("cannot close the store: %w", e))
@@ -439,6 +465,7 @@ func (s *Server) reload() {
 		s.opts.Log.Error("cannot read the certificate authority again, keeping the previous one", "error", err.Error())
 	} else {
 		s.opts.Log.Info("certificate authority reloaded")
+		s.offerFiles()
 	}
 	for _, e := range s.engines {
 		if err := e.Reload(context.Background()); err != nil {

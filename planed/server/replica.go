@@ -1,0 +1,174 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/gate"
+	"fleet.example/fleet/planed/replica"
+	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store"
+)
+
+// asReplica is the part of a Server that only a replica has.
+type asReplica struct {
+	replica.Member
+	files   replica.Files
+	tickets replica.Tickets
+
+	mu       sync.Mutex
+	unloaded error // why the shared certificate authority is not in use
+}
+
+// openReplica brings the data directory up to date, if the plane can have several replicas.
+func (s *Server) openReplica() error {
+	o, ctx := s.opts, context.Background()
+	if _, shared := s.store.(interface{ Healthy() error }); !shared {
+		return nil
+	}
+	board, err := replica.OpenBoard(ctx, s.store.(store.Replicas), o.Dir)
+	if err != nil {
+		return err
+	}
+	s.replica = &asReplica{Member: replica.Member{Board: board, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
+		files: replica.Files{Board: board, Dir: o.Dir, Log: o.Log}}
+	if err := s.replica.files.Offer(ctx); err != nil {
+		return err
+	}
+	s.replica.files.Taken = s.readSharedFiles
+	o.Plane, err = datadir.Load(o.Dir)
+	return err
+}
+
+// readSharedFiles starts to use the files that another replica has changed.
+func (s *Server) readSharedFiles() {
+	p, err := datadir.Load(s.opts.Dir)
+	if err == nil {
+		s.place.Hold(p)
+		err = s.authority.load()
+	}
+	if err != nil {
+		s.opts.Log.Error("cannot read the shared certificate authority, keeping the previous one", "error", err.Error())
+	}
+	for _, e := range s.engines {
+		e.Kick()
+	}
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	s.replica.unloaded = err
+}
+
+// offerFiles gives the files that a person has changed to the other replicas.
+func (s *Server) offerFiles() {
+	if s.replica == nil {
+		return
+	}
+	if err := s.replica.files.Offer(context.Background()); err != nil {
+		s.opts.Log.Error("cannot share the files with the other replicas yet", "error", err.Error())
+	}
+	s.readSharedFiles()
+}
+
+// share returns the form of a material that follows the other replicas.
+func (s *Server) share(m rotation.Material) rotation.Material {
+	g, ok := m.(gate.Material)
+	if !ok {
+		return s.replica.files.Material(m)
+	}
+	return gate.Shared{Material: g, Store: s.store, Log: s.opts.Log,
+		Pool: func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error) {
+			return replica.Update(ctx, s.replica.Board, "gate", change)
+		}}
+}
+
+func (s *Server) catchUp(ctx context.Context) error {
+	if err := s.replica.files.Follow(ctx); err != nil {
+		return err
+	}
+	for _, e := range s.engines {
+		if err := e.CatchUp(ctx); err != nil {
+			return err
+		}
+	}
+	return s.replica.tickets.Rotate(ctx, s.replica.Board, time.Now())
+}
+
+func (s *Server) describe() admin.Replica {
+	o := s.opts
+	given := map[bool]string{true: "set", false: "not set"}
+	r := admin.Replica{Name: o.Replica, Version: o.Version, StartedAt: wire.Time{Time: s.started}, Accepts: map[string][]int64{}, Waiting: []string{},
+		Settings: map[string]string{
+			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLife.String(),
+			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
+			"require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
+		}}
+	for _, e := range s.engines {
+		accepted, waiting := e.Progress()
+		r.Accepts[e.Kind] = append([]int64{}, accepted...)
+		if problem := e.Problem(); problem != "" {
+			waiting = "a repair: " + problem
+		}
+		if waiting != "" {
+			r.Waiting = append(r.Waiting, fmt.Sprintf("%s (%s rotation)", waiting, e.Kind))
+		}
+	}
+	if s.sink != nil {
+		r.AuditCopied = new(s.sink.Copied())
+		if err := s.sink.Err(); err != nil {
+			r.Waiting = append(r.Waiting, "its audit sink: "+err.Error())
+		}
+	}
+	if s.notifier != nil && s.notifier.Failure() != "" {
+		r.Waiting = append(r.Waiting, "its notification program: "+s.notifier.Failure())
+	}
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	if err := s.replica.unloaded; err != nil {
+		r.Waiting = append(r.Waiting, "a repair and SIGHUP: "+err.Error())
+	}
+	return r
+}
+
+// join announces this replica. Differing settings cause only a warning, because a change of a setting
+// reaches one replica after the other.
+func (s *Server) join() error {
+	err := s.replica.Join(context.Background())
+	for _, d := range admin.Differences(s.replica.Replicas()) {
+		s.opts.Log.Warn("the replicas have different settings", "setting", d)
+	}
+	return err
+}
+
+// withdraw lets the other replicas go on without this one. After an error, they notice its silence.
+func (s *Server) withdraw() {
+	if s.replica == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	for _, e := range s.engines {
+		e.Withdraw(ctx)
+	}
+	s.replica.Leave(ctx)
+}
+
+// uncopied returns an error if the audit sink of a replica has not copied an entry yet.
+func (s *Server) uncopied(seq uint64) error {
+	if s.replica == nil {
+		return nil
+	}
+	for _, r := range s.replica.Replicas() {
+		if r.AuditCopied != nil && *r.AuditCopied < seq {
+			return fault.New(fault.Refused, wire.CodeConflict, "cannot remove these entries: the audit sink of the replica %s has copied only the entries up to %d", r.Name, *r.AuditCopied).
+				WithHint("run planed status to see the state of that replica, or use --before %d", *r.AuditCopied+1)
+		}
+	}
+	return nil
+}
