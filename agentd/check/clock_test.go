@@ -61,7 +61,7 @@ func onHost(t *testing.T, p *fake, f func(h *host, l *Loop)) {
 		h := &host{began: time.Now(), synced: true}
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(), Clock: clock.New(h.source()),
 			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
-		l.Init()
+		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { l.Run(ctx); close(done) }()
@@ -182,7 +182,7 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
 		l := &Loop{Skewed: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
-		l.Init()
+		initSteady(l)
 		for i := range 60 { // for ten minutes
 			l.noteOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
 			if i == 0 && n != 1 {

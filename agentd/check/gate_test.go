@@ -106,7 +106,7 @@ func throughGate(t *testing.T, p *gatedFake, held *wire.CredentialGate, f func(l
 	synctest.Test(t, func(t *testing.T) {
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
 			Dial: func(_ credential.Plane, g *wire.CredentialGate) (Plane, error) { return gatedClient{p, g}, nil }}
-		l.Init()
+		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { l.Run(ctx); close(done) }()

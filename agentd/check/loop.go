@@ -303,7 +303,7 @@ func (l *Loop) await(ctx context.Context) bool {
 			t.Stop()
 			return false
 		case <-l.kick:
-			l.due = now
+			l.due, l.pace.kicked = now, true
 		case <-l.reload:
 			l.begin()
 			l.pace.failures, l.revokedAt = 0, time.Time{}

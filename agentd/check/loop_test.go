@@ -100,7 +100,7 @@ func within(t *testing.T, answer func(int, credential.Credential) (*wire.CheckAn
 		p := &fake{answer: answer}
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
 			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
-		l.Init()
+		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { l.Run(ctx); close(done) }()
@@ -131,7 +131,7 @@ func TestPlaneSetsInterval(t *testing.T) { // R9
 			}
 		}
 		p.set(ok(300))
-		time.Sleep(2 * time.Minute)
+		time.Sleep(7 * time.Minute)
 		n := len(p.times())
 		time.Sleep(20 * time.Minute)
 		if more := len(p.times()) - n; more < 3 || more > 5 {
@@ -334,7 +334,7 @@ func TestClockStepCausesCheck(t *testing.T) {
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
 			Now:  func() time.Time { mu.Lock(); defer mu.Unlock(); return time.Now().Add(jumped) },
 			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
-		l.Init()
+		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { l.Run(ctx); close(done) }()
@@ -377,7 +377,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 				l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
 					Now:  func() time.Time { return time.Now().Add(time.Duration(jumped.Load())) },
 					Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
-				l.Init()
+				initSteady(l)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan struct{})
 				go func() { l.Run(ctx); close(done) }()

@@ -267,7 +267,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 						r.look(func() { r.dialed = append(r.dialed, url) })
 						return side{row: r, source: source}, nil
 					}}}
-			l.Init()
+			initSteady(l)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
 			go func() { l.Run(ctx); close(done) }()
@@ -526,7 +526,7 @@ func TestLoopReadsNoCredentialFiles(t *testing.T) { // R17
 	files := &countedFS{FS: credential.Dir(t.TempDir())}
 	s := credential.Open(files)
 	l := &Loop{Store: s, Log: hclog.NewNullLogger(), MutualTLS: &MutualTLS{Certs: certificate.Open(files, s.Machine)}}
-	l.Init()
+	initSteady(l)
 	before := files.reads
 	l.open()
 	if n := files.reads - before; n != 0 {

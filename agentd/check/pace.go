@@ -27,9 +27,12 @@ const (
 // answer and the number of failed checks since then.
 type pace struct {
 	interval  time.Duration
+	told      time.Duration // the interval of the last answer; 0 before the first one
 	floor     time.Duration
 	testFloor time.Duration
 	failures  int
+	scattered bool           // the last answer led to a random wait of up to a whole interval
+	kicked    bool           // Loop.Kick has cut the wait short
 	rand      func() float64 // returns a random number in [0, 1)
 }
 
@@ -39,7 +42,8 @@ func newPace() pace {
 
 // answered applies an answer and returns the time until the next check. `lab` is true if the
 // machine is in a test lab, where the plane can lower the floor. After an outage, the machines
-// spread their checks over a whole interval, so that they do not all check at once (R19).
+// spread their checks over a whole interval, so that they do not all check at once (R19). They
+// do the same after their start, which may be part of a mass reboot, and if the interval grows much.
 func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	p.testFloor = 0
 	least := baseFloor
@@ -53,9 +57,11 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 		p.interval = seconds(a.IntervalS)
 	}
 	p.interval = min(max(p.interval, p.floor), wire.MaxInterval)
-	recovered := p.failures > 0
-	p.failures = 0
-	if recovered {
+	grown := p.testFloor == 0 && p.interval > p.told*5/4
+	// Machines that start together also report their probes together, so a kicked check spreads nothing.
+	p.scattered = p.failures > 0 || grown || p.scattered && p.kicked
+	p.failures, p.kicked, p.told = 0, false, p.interval
+	if p.scattered {
 		return p.spread(p.floor, p.floor+p.interval)
 	}
 	return max(p.floor, p.spread(p.interval*95/100, p.interval*105/100))

@@ -1,0 +1,32 @@
+package check
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// initSteady prepares a loop that does not spread its second check, so that tests know when it comes.
+func initSteady(l *Loop) {
+	l.Init()
+	l.pace.told = wire.MaxInterval
+}
+
+func TestChecksSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
+	p := newPace()
+	p.rand = func() float64 { return 0.5 }
+	for _, step := range []struct {
+		name           string
+		interval, wait float64
+		kicked         bool
+	}{
+		{"start", 100, 60, false}, {"probes have run", 100, 60, true}, {"steady", 100, 100, false}, {"later kick", 100, 100, true},
+		{"slightly longer", 110, 110, false}, {"much longer", 300, 160, false}, {"shorter", 30, 30, false},
+	} {
+		p.kicked = step.kicked
+		if wait := p.answered(&wire.CheckAnswer{IntervalS: step.interval}, false); wait.Round(time.Second) != seconds(step.wait) {
+			t.Errorf("%s: the machine waits %s, want %g s", step.name, wait, step.wait)
+		}
+	}
+}
