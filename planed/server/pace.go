@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"path/filepath"
 	"sync/atomic"
@@ -10,6 +12,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/pace"
+	"fleet.example/fleet/planed/replica"
 )
 
 // openPacer makes Options.Policy follow the size of the fleet. It must run before the policy is copied.
@@ -18,8 +21,31 @@ func (s *Server) openPacer() {
 	o.Policy.Live = new(atomic.Pointer[machine.Pace])
 	s.pacer = &pace.Pacer{Policy: o.Policy, Rate: o.CheckRate, Most: wire.MaxInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
 		Update: pace.File(filepath.Join(o.Dir, datadir.FilePace))}
+	if s.replica != nil {
+		s.pacer.Update = sharedPace(s.replica.Board, s.pacer.Update)
+	}
 	if o.MTLSListen != "" { // a machine renews its certificate only after a check
 		s.pacer.Most = min(s.pacer.Most, o.CertificateLife/4)
 	}
 	s.pacer.Step(context.Background())
+}
+
+// sharedPace keeps the pacer's record where all replicas see it. The file keeps a copy, which carries the
+// record through a move to another store. An error of the file therefore stops nothing.
+func sharedPace(board *replica.Board, file pace.Update) pace.Update {
+	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
+		var failed error
+		next, err := replica.Update(ctx, board, "pace", func(record *[]byte) bool {
+			old := *record
+			if old == nil {
+				file(ctx, func(kept []byte) ([]byte, error) { *record = kept; return kept, nil })
+			}
+			*record, failed = change(*record)
+			return failed == nil && !bytes.Equal(old, *record)
+		})
+		if err = cmp.Or(err, failed); err == nil {
+			file(ctx, func([]byte) ([]byte, error) { return next, nil })
+		}
+		return err
+	}
 }
