@@ -66,7 +66,7 @@ func write(path string, data []byte, mode fs.FileMode, put func(tmp string) erro
 // retry=true if the error came from the temporary file, so that another attempt can succeed.
 func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) error) (retry bool, err error) {
 	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+tempMark+"*") // creates it with mode 0600
+	f, err := CreateTemp(dir, filepath.Base(path))
 	if err != nil {
 		return false, err
 	}
@@ -129,6 +129,10 @@ func SyncDir(dir string) error {
 	}
 	return errors.Join(d.Sync(), d.Close())
 }
+
+// CreateTemp creates a temporary file with mode 0600. After a crash, Sweep removes it, and so does SweepFile for
+// this name.
+func CreateTemp(dir, name string) (*os.File, error) { return os.CreateTemp(dir, "."+name+tempMark+"*") }
 
 // Sweep removes the temporary files that a crash left in dir. Call it only for a directory that
 // belongs to this program, and not while the program writes there.

@@ -13,8 +13,6 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-// openStore is the only function that knows which implementation of the store is
-// used.
 func openStore(path string, o bolt.Options) (store.Backup, error) {
 	s, err := bolt.Open(path, o)
 	if err != nil {
@@ -31,10 +29,18 @@ func createStore(dir string) (store.Store, error) {
 // offline store does not update the plane's last-alive time, and does not load machines into memory
 // (bolt.Options.Unloaded).
 func OpenStore(dir string, offline bool) (store.Store, error) {
+	if dsnFile, err := DSNFile(dir); err != nil {
+		return nil, err
+	} else if dsnFile != "" {
+		return openPostgres(dir, dsnFile, offline)
+	}
 	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("restore it from a backup; to see what can be saved first: planed check --data %s", command.Quote(dir))
+	}
+	if errors.Is(err, bolt.ErrFenced) {
+		return nil, fault.Of(err).WithHint("finish the move: planed migrate --from %s --postgres-dsn-file FILE", command.Quote(dir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Of(err).WithHint("restore it from a backup: planed restore --data %s BACKUP", command.Quote(dir))

@@ -78,6 +78,7 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 			*part.n += t.clear(part.bucket)
 		}
 		t.del(bucketMeta, metaBackup)
+		t.fence("")
 		detail := map[string]string{"entries": strconv.FormatUint(head.Seq, 10)}
 		if !made.IsZero() {
 			detail["backup_at"] = made.Format(time.RFC3339)

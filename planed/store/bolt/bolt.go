@@ -66,6 +66,8 @@ type Options struct {
 	Now           func() time.Time // nil means time.Now; several goroutines call it
 	// Backup lets Open accept a backup file. A restore sets this option.
 	Backup bool
+	// Fenced lets Open accept a fenced file. A move between stores sets this option.
+	Fenced bool
 	// Unloaded skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
 	Unloaded bool
@@ -192,11 +194,14 @@ func Open(path string, opts Options) (*Store, error) {
 
 // prepare checks the format, creates missing buckets and upgrades old files.
 func (s *Store) prepare(create bool) error {
-	has := 0
+	has, fenced := 0, false
 	err := s.db.View(func(t *bbolt.Tx) error {
 		if b := t.Bucket(bucketMeta); b != nil {
 			if v := b.Get(metaFormat); len(v) == 4 {
 				has = int(binary.BigEndian.Uint32(v))
+			}
+			if fenced = b.Get(metaFence) != nil; fenced {
+				has %= formatFence
 			}
 		}
 		return nil
@@ -204,6 +209,8 @@ func (s *Store) prepare(create bool) error {
 	switch {
 	case err != nil:
 		return err
+	case fenced && !s.opts.Fenced && !s.opts.Backup:
+		return fmt.Errorf("cannot open %s: %w", s.path, ErrFenced)
 	case has > formatPruned:
 		return &store.NewerError{Path: s.path, Has: has, Max: formatPruned}
 	case has >= format && s.hasBuckets(buckets...):

@@ -72,12 +72,11 @@ func orderOf(t Reader, machine, id string) (*order.Order, error) {
 // the orders of all machines.
 func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) error) error {
 	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
-		n := len(k) - 8
-		e := order.Entry{Number: binary.BigEndian.Uint64(k[n:])}
-		if err := e.UnmarshalBinary(v); err != nil {
+		machine, e, err := DecodeOpen(k, v)
+		if err != nil {
 			return err
 		}
-		return f(string(k[:n]), e)
+		return f(machine, e)
 	})
 }
 

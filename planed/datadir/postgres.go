@@ -1,0 +1,100 @@
+package datadir
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/postgres"
+)
+
+// filePostgres exists while the store of the plane is in PostgreSQL.
+const filePostgres = "postgres.json"
+
+type postgresFile struct {
+	DSNFile string `json:"dsn_file"`
+}
+
+// Origin identifies the plane in its database. Unlike the URL and the root, it never changes.
+func (p Plane) Origin() string { return p.CreatedAt.String() }
+
+// DSNFile returns the path of the file with the plane's connection string, or "" if the store is in FileStore.
+func DSNFile(dir string) (string, error) {
+	path := filepath.Join(dir, filePostgres)
+	b, err := textfile.ReadFile(path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	var f postgresFile
+	if json.Unmarshal(b, &f) != nil || !filepath.IsAbs(f.DSNFile) {
+		return "", fmt.Errorf(`cannot read %s: expected {"dsn_file": "/PATH"}`, path)
+	}
+	return f.DSNFile, nil
+}
+
+// SetDSNFile sets what DSNFile returns, without any check.
+func SetDSNFile(dir, dsnFile string) error {
+	path := filepath.Join(dir, filePostgres)
+	if dsnFile == "" {
+		return durable.Remove(path)
+	}
+	abs, err := filepath.Abs(dsnFile)
+	if old, _ := DSNFile(dir); err != nil || old == abs {
+		return err
+	}
+	return durable.WriteFile(path, indent(postgresFile{abs}), 0o600)
+}
+
+// UsePostgres makes OpenStore use the database in dsnFile. It refuses a directory whose plane is in FileStore.
+func UsePostgres(dir, dsnFile string) error {
+	if _, err := postgres.ReadDSN(dsnFile); err != nil {
+		return err
+	}
+	if old, _ := DSNFile(dir); old == "" {
+		path := filepath.Join(dir, FileStore)
+		switch token, err := bolt.FenceOf(path); {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case token == "":
+			return fault.New(fault.Refused, wire.CodeConflict, "the store of this plane is in %s, not in PostgreSQL", path).
+				WithHint("move it with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
+		}
+	}
+	return SetDSNFile(dir, dsnFile)
+}
+
+func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
+	p, err := Load(dir)
+	if err != nil {
+		return nil, err
+	}
+	dsn, err := postgres.ReadDSN(dsnFile)
+	if err != nil {
+		return nil, err
+	}
+	s, err := postgres.Open(context.Background(), dsn, postgres.Options{Offline: offline, Dir: dir, Origin: p.Origin()})
+	if err == nil {
+		return s, nil
+	}
+	f := fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err)
+	switch {
+	case errors.Is(err, postgres.ErrLeft):
+		return nil, f.WithHint("if planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
+	case errors.Is(err, postgres.ErrMoving):
+		return nil, f.WithHint("wait for planed migrate, or run it again")
+	}
+	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
+}

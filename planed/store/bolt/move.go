@@ -1,0 +1,152 @@
+package bolt
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"go.etcd.io/bbolt"
+
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// A file is fenced while another store holds the plane. Its format is then raised by formatFence, so that no
+// planed of any version serves the outdated rows.
+const formatFence = 1000
+
+// metaFence is the key that holds the token of the move that fenced the file.
+var metaFence = []byte("fence")
+
+// ErrFenced is the error for opening a fenced file without Options.Fenced or Options.Backup.
+var ErrFenced = errors.New("the plane has moved from this file to PostgreSQL")
+
+// FenceOf returns the token with which a file is fenced, or "".
+func FenceOf(path string) (token string, err error) {
+	if err := new(survey).closedFile(path); err != nil {
+		return "", err
+	}
+	db, err := openFile(path, true)
+	if err != nil {
+		return "", err
+	}
+	defer db.Close()
+	err = db.View(func(t *bbolt.Tx) error {
+		if meta := t.Bucket(bucketMeta); meta != nil {
+			token = string(meta.Get(metaFence))
+		}
+		return nil
+	})
+	return token, err
+}
+
+// Fence fences the file with a token. The empty token removes the fence.
+func (s *Store) Fence(token string) error {
+	return s.submit(context.Background(), func(t *tx) error { return t.fence(token) })
+}
+
+func (t *tx) fence(token string) error {
+	has := binary.BigEndian.Uint32(t.Bucket(bucketMeta).Get(metaFormat)) % formatFence
+	if token == "" {
+		t.del(bucketMeta, metaFence)
+	} else {
+		has += formatFence
+		t.put(bucketMeta, metaFence, []byte(token))
+	}
+	return t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, has))
+}
+
+// Dump is a ledger.Dump of the file. It leaves out values that are not flushed.
+func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
+	return s.db.View(func(raw *bbolt.Tx) error {
+		t := &tx{Tx: raw, s: s}
+		if err := ledger.DumpFacts(t, wordAt(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
+			return err
+		}
+		seen := t.Bucket(bucketSeen)
+		for _, table := range append([]ledger.Table{ledger.Audit, ledger.Machines, ledger.Requests}, ledger.Tables...) {
+			err := t.Scan(table, ledger.Range{}, func(k, v []byte) error {
+				item := ledger.Item{Table: table, Key: k, Value: v}
+				if table == ledger.Machines {
+					r, slot, err := ledger.DecodeMachine(string(k), v)
+					if err != nil {
+						return err
+					}
+					item.Value, item.Heard = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
+				}
+				return cmp.Or(ctx.Err(), f(item))
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// wordAt returns the nth 64-bit number of b, or 0 if b is too short.
+func wordAt(b []byte, n int) uint64 {
+	if len(b) < 8*n+8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(b[8*n:])
+}
+
+// Build writes a dump to a file that is empty or does not exist, and fences the file with the token.
+func Build(ctx context.Context, path, token string, from ledger.Dump) (err error) {
+	s, err := Open(path, Options{Create: true, Offline: true, Unloaded: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	b := builder{tx: tx{s: s}}
+	return from.InGroups(ctx, func(group []ledger.Item) error {
+		return s.db.Update(func(raw *bbolt.Tx) error {
+			b.Tx = raw
+			for _, item := range group {
+				if err := b.add(item); err != nil {
+					return err
+				}
+			}
+			b.putLogged()
+			return b.fence(token)
+		})
+	})
+}
+
+// builder is the state of Build. It lasts for all transactions.
+type builder struct {
+	tx
+	seen []byte // the page with the check time of the newest row
+}
+
+func (b *builder) add(item ledger.Item) error {
+	b.Bucket([]byte(item.Table)).FillPercent = 0.9 // the keys ascend, so a page that was split gets no more of them
+	switch item.Table {
+	case ledger.Facts:
+		switch key := string(item.Key); {
+		case key == ledger.FactPruned:
+			b.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned))
+		case key != ledger.FactAlive:
+			b.SetCounter(ledger.Table(key), wordAt(item.Value, 0))
+			return b.err
+		case wordAt(item.Value, 0) == 0:
+			return nil
+		}
+	case ledger.Audit:
+		b.head.Seq, b.logged = wordAt(item.Key, 0), b.logged+int64(len(item.Value))
+	case ledger.Machines:
+		r, _, err := ledger.DecodeMachine(string(item.Key), item.Value)
+		if err != nil {
+			return err
+		}
+		slot := b.allocate()
+		if slot%perPage == 0 {
+			b.seen = make([]byte, 8*perPage)
+		}
+		binary.BigEndian.PutUint64(b.seen[8*(slot%perPage):], uint64(item.Heard))
+		b.put(bucketSeen, pageKey(int(slot/perPage)), b.seen)
+		item.Value = ledger.EncodeMachine(r, slot)
+	}
+	return b.Put(item.Table, item.Key, item.Value)
+}

@@ -1,0 +1,85 @@
+package ledger
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"fleet.example/fleet/planed/order"
+)
+
+// Tables that only a Dump names. Each store keeps their records in its own way.
+const (
+	Facts    Table = "meta"      // see DumpFacts
+	Audit    Table = "audit"     // number → audit entry
+	Machines Table = "machine"   // ID → record, with index 0
+	Requests Table = "enrolment" // digest of the code → request for approval
+)
+
+// Keys of Facts. Every other key names a table, and its value is the counter of that table.
+const (
+	FactAlive  = "alive"        // when the plane was last known to be running, in microseconds since 1970, or 0
+	FactPruned = "audit_pruned" // the last removed audit entry, as wire.AuditHead; missing if there is none
+)
+
+// Item is one record of a Dump. Key and Value are valid only during the call that receives them.
+type Item struct {
+	Table      Table
+	Key, Value []byte
+	Heard      int64 // for a machine: its last check in microseconds since 1970, or 0
+}
+
+// Dump calls f for all records of one consistent state of a store: Facts, Audit, Machines, Requests and then
+// Tables, each in the order of its keys. Two stores with the same content have the same dump. The uses of
+// retiring material are left out, because a plane waits for new uses after every outage.
+type Dump func(ctx context.Context, f func(Item) error) error
+
+// DumpFacts writes the first part of a Dump.
+func DumpFacts(t Tx, alive uint64, f func(Item) error) error {
+	for _, fact := range []Item{
+		{Key: []byte(FactAlive), Value: SeqKey(alive)},
+		{Key: []byte(FactPruned), Value: t.Get(Facts, []byte(FactPruned))},
+		{Key: []byte(LogTexts), Value: SeqKey(t.Counter(LogTexts))},
+		{Key: []byte(Orders), Value: SeqKey(t.Counter(Orders))},
+	} {
+		if fact.Table = Facts; fact.Value == nil {
+			continue
+		}
+		if err := f(fact); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// InGroups passes the items to f in groups that suit one transaction.
+func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
+	const maxItems, maxBytes = 10000, 8 << 20
+	var group []Item
+	size := 0
+	err := d(ctx, func(i Item) error {
+		i.Key, i.Value = bytes.Clone(i.Key), bytes.Clone(i.Value)
+		if group, size = append(group, i), size+len(i.Value); len(group) < maxItems && size < maxBytes {
+			return ctx.Err()
+		}
+		full := group
+		group, size = group[:0], 0
+		return f(full)
+	})
+	if err != nil {
+		return err
+	}
+	return f(group)
+}
+
+// DecodeOpen reads a record of OpenOrders.
+func DecodeOpen(key, value []byte) (machine string, e order.Entry, err error) {
+	n := len(key) - 8
+	if n < 0 {
+		return "", e, errors.New("a key in the queue of orders is damaged")
+	}
+	e.Number = binary.BigEndian.Uint64(key[n:])
+	err = e.UnmarshalBinary(value)
+	return string(key[:n]), e, err
+}

@@ -1,0 +1,85 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+)
+
+// A store with several replicas keeps a Hot in two binary values. The summary is derived from the row and
+// changes with it. The pulse changes with every request. New fields go at the end, where an older planed ignores
+// them.
+
+func (h *Hot) summaryFields() [25]any {
+	c, k := &h.Credential, &h.Credential.Keys
+	return [...]any{&c.Generation, &c.Current, &c.Next, &c.Superseded[0], &c.Superseded[1], &c.Proven, &c.Deleted,
+		&k.Mtls, (*uint8)(&k.Toward), &k.Key, &k.Next, &k.Past, &h.body, (*secret.Digest)(&h.instance),
+		&h.logs, &h.Rotate, &h.probe, &h.Staged, &h.Until, &h.gate, &h.url, &h.trust, &h.logLines, &h.said, &h.two}
+}
+
+func (h *Hot) pulseFields() [15]any {
+	l, s := h.lines.Fields(), h.Sequence.Fields()
+	return [...]any{&h.behind, &h.barred, h.meter.Field(), h.uploads.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+}
+
+// Summary returns the values that Warm sets.
+func (h *Hot) Summary() []byte {
+	fields := h.summaryFields()
+	return pack(make([]byte, 0, 352), fields[:])
+}
+
+// Pulse returns the values that requests change. Its length is constant.
+func (h *Hot) Pulse() []byte {
+	fields := h.pulseFields()
+	return pack(make([]byte, 0, 112), fields[:])
+}
+
+// Unpack reads a summary and a pulse.
+func (h *Hot) Unpack(summary, pulse []byte) error {
+	s, p := h.summaryFields(), h.pulseFields()
+	whole := unpack(pulse, p[:])
+	suspected := h.two
+	if !unpack(summary, s[:]) || !whole {
+		return errors.New("the summary of a machine is damaged")
+	}
+	if suspected && !h.two { // as in Warm
+		h.lines = machine.Lines{}
+	}
+	return nil
+}
+
+func pack(b []byte, fields []any) []byte {
+	for _, field := range fields {
+		switch v := field.(type) {
+		case *secret.Digest:
+			b = append(b, v[:]...)
+		case *[16]byte:
+			b = append(b, v[:]...)
+		default:
+			b, _ = binary.Append(b, binary.BigEndian, v) // never fails for numbers
+		}
+	}
+	return b
+}
+
+func unpack(b []byte, fields []any) (whole bool) {
+	for _, field := range fields {
+		var n int
+		var err error
+		switch v := field.(type) {
+		case *secret.Digest:
+			n = copy(v[:], b)
+		case *[16]byte:
+			n = copy(v[:], b)
+		default: // a number is last, so a short value always fails here
+			n, err = binary.Decode(b, binary.BigEndian, v)
+		}
+		if err != nil {
+			return false
+		}
+		b = b[n:]
+	}
+	return true
+}

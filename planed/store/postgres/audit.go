@@ -1,0 +1,124 @@
+package postgres
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+func (t *tx) Append(events ...audit.Event) error {
+	for _, e := range events {
+		entry := audit.Link(t.plane.head, e)
+		t.write(auditTable.insert(), t.nextEntry(entry, ledger.EncodeEntry(entry))...)
+	}
+	return t.err
+}
+
+// nextEntry makes an entry the head of the log, and returns its row of auditTable.
+func (t *tx) nextEntry(e wire.AuditEntry, record []byte) args {
+	t.plane.head = audit.Head(e)
+	t.plane.auditBytes += int64(len(record))
+	var actor []byte
+	if strings.HasPrefix(e.Actor, "machine:") && e.Actor != e.Subject {
+		actor = []byte(e.Actor)
+	}
+	return args{e.Seq, micros(e.At.Time), []byte(e.Subject), actor, record}
+}
+
+// Audit returns the entries that the filter selects, oldest first.
+func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error) {
+	var q search
+	sql := "SELECT entry FROM audit WHERE seq > " + q.number(int64(min(f.After, math.MaxInt64)))
+	if !f.Since.IsZero() {
+		sql += " AND at >= " + q.number(micros(f.Since.Add(time.Microsecond-1)))
+	}
+	if f.Machine != "" {
+		sql += fmt.Sprintf(" AND (subject = %s OR actor = %[1]s)", q.text("machine:"+f.Machine))
+	}
+	if sql += " ORDER BY seq"; f.Limit > 0 {
+		sql += " LIMIT " + q.number(int64(f.Limit))
+	}
+	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
+	err := s.run(ctx, scanning, func(t *tx) error {
+		var record []byte
+		err := t.query(sql, q.in, args{&record}, func() error {
+			e, err := ledger.DecodeEntry(record)
+			a.Entries = append(a.Entries, e)
+			return err
+		})
+		a.Head = t.plane.head
+		return err
+	})
+	return a, err
+}
+
+// AuditHead returns the number and the hash of the last entry.
+func (s *Store) AuditHead(ctx context.Context) (wire.AuditHead, error) {
+	p, err := s.readPlane(ctx)
+	return p.head, err
+}
+
+func (s *Store) readPlane(ctx context.Context) (p planeRow, err error) {
+	err = s.run(ctx, reading, func(t *tx) error {
+		t.send()
+		p = t.plane
+		return nil
+	})
+	return p, err
+}
+
+func (t *tx) entry(seq uint64) (record []byte) {
+	t.query(`SELECT entry FROM audit WHERE seq = $1`, args{min(seq, math.MaxInt64)}, args{&record}, nil)
+	return record
+}
+
+// pruneGroup is how many rows one transaction removes.
+const pruneGroup = 2000
+
+// PruneAudit implements store.Auditor. It first records the removal, and then removes the entries in groups,
+// oldest first. The log is valid after each group.
+func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uint64, err error) {
+	first, err := ledger.Result(ctx, s.update, func(t *tx) (first uint64, err error) {
+		if t.query(`SELECT coalesce(min(seq), 1) FROM audit`, nil, args{&first}, nil); p.Through.Seq < first {
+			return first, nil
+		}
+		event, err := ledger.Pruning(p, first, t.entry(p.Through.Seq))
+		if err != nil {
+			return 0, err
+		}
+		return first, t.Append(event)
+	})
+	for err == nil && first+removed <= p.Through.Seq {
+		through := min(first+removed+pruneGroup-1, p.Through.Seq)
+		if err = s.update(ctx, func(t *tx) error { return t.pruneAudit(through) }); err == nil {
+			removed = through - first + 1
+		}
+	}
+	return removed, err
+}
+
+func (t *tx) pruneAudit(through uint64) error {
+	record := t.entry(through)
+	if record == nil {
+		return nil // another replica has removed the entry
+	}
+	last, err := ledger.DecodeEntry(record)
+	if err != nil {
+		return err
+	}
+	head, _ := json.Marshal(audit.Head(last)) // never fails
+	t.Put(ledger.Facts, []byte(ledger.FactPruned), head)
+	var size int64
+	return t.query(`DELETE FROM audit WHERE seq <= $1 RETURNING length(entry)`, args{through}, args{&size}, func() error {
+		t.plane.auditBytes -= size
+		return nil
+	})
+}

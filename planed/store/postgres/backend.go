@@ -1,0 +1,248 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// backend implements ledger.Backend.
+type backend struct{ *Store }
+
+// changes is the state of the ledger's operations in a tx.
+type changes struct {
+	wrote bool          // the current operation has written
+	last  storedMachine // what Machine read last
+	put   *machine.Row  // the row to write, in a tx without the lock
+	notes []note
+}
+
+// note is a call of ledger.Tx.Note.
+type note struct {
+	id    string
+	trace ledger.Trace
+	at    time.Time
+}
+
+var (
+	errNeedsLock = errors.New("the operation needs the lock of the ledger")
+	errAgain     = errors.New("the group must run again")
+)
+
+func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {
+	return b.run(ctx, viewing, func(t *tx) error { return f(t) })
+}
+
+func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
+	return b.update(ctx, func(t *tx) error { return f(t) })
+}
+
+func (s *Store) update(ctx context.Context, f func(*tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*answerFor)
+	defer cancel()
+	return s.updates.do(ctx, f)
+}
+
+// UpdateMachine first tries f without the lock of the ledger.
+func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
+	err := b.run(ctx, reading, func(t *tx) error {
+		if f(t) != nil { // the reads had no common snapshot, so a refusal may be wrong
+			return errNeedsLock
+		}
+		written := true
+		if t.put != nil || len(t.notes) > 0 {
+			t.limit()
+		}
+		if t.put != nil {
+			t.writeMachine(t.put).Exec(func(tag pgconn.CommandTag) error {
+				written = tag.RowsAffected() == 1
+				return nil
+			})
+		}
+		if t.writeNotes(); t.send() != nil || !written {
+			return errNeedsLock
+		}
+		b.uses.note(t.notes)
+		return nil
+	})
+	if errors.Is(err, errNeedsLock) {
+		return b.Update(ctx, f)
+	}
+	return err
+}
+
+// commit runs a group of operations in one transaction. If an operation fails after it wrote, the others run
+// again without it.
+func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error {
+	var done *tx
+	err := errAgain
+	for errors.Is(err, errAgain) {
+		err = s.locked(ctx, locking, func(t *tx) error {
+			done = t
+			for i, j := range group {
+				t.wrote = false
+				if j.err = j.work(t); j.err != nil && t.wrote && t.err == nil {
+					j.err = fmt.Errorf("%w: %s", store.ErrStorage, j.err)
+					group = slices.Concat(group[:i], group[i+1:])
+					return errAgain
+				}
+			}
+			return t.err
+		})
+	}
+	if err == nil {
+		s.uses.note(done.notes)
+		s.status.saw(done.plane)
+	}
+	s.status.wrote(&s.status.commit, err)
+	return err
+}
+
+// locked is like run, for a mode that takes the lock of the ledger. f can change t.plane.
+func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
+	return s.run(ctx, m, func(t *tx) error {
+		if t.send() != nil {
+			return t.err
+		}
+		before := t.plane
+		if err := f(t); err != nil {
+			return err
+		}
+		if p := t.plane; p != before {
+			t.exec(`UPDATE plane SET state = $1, token = $2, audit_seq = $3, audit_hash = $4, audit_bytes = $5, machines = $6, tombstones = $7`,
+				p.State, p.Token, p.head.Seq, p.head.Hash, p.auditBytes, p.machines, p.tombstones)
+		}
+		t.writeNotes()
+		return nil
+	})
+}
+
+// write queues a statement that needs the lock of the ledger.
+func (t *tx) write(sql string, in ...any) error {
+	if t.wrote = true; !t.mode.lock {
+		t.err = cmp.Or(t.err, errNeedsLock)
+	}
+	if t.queue.Len() >= 1000 { // each round trip must meet its deadline
+		t.send()
+	}
+	return t.exec(sql, in...)
+}
+
+func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
+	t.notes = append(t.notes, note{id, trace, at})
+}
+
+// writeNotes queues the times of checks. They travel with the commit, so a replica that hangs holds no lock in
+// seen. Their order avoids deadlocks with visitAll.
+func (t *tx) writeNotes() {
+	slices.SortStableFunc(t.notes, func(a, b note) int { return strings.Compare(a.id, b.id) })
+	for _, n := range t.notes {
+		t.exec(`UPDATE seen SET heard = $2, turn = turn + 1 WHERE id = $1`, []byte(n.id), micros(n.at))
+	}
+}
+
+func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
+	t.query(`SELECT value FROM record WHERE kind = $1 AND key = $2`, args{table, key}, args{&value}, nil)
+	return value
+}
+
+func (t *tx) Put(table ledger.Table, key, value []byte) error {
+	return t.write(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
+		table, key, notNull(value))
+}
+
+func (t *tx) Delete(table ledger.Table, key []byte) error {
+	return t.write(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
+}
+
+func notNull(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}
+
+// beyond returns a key above all keys that start with prefix. No key continues with the byte 0xff: keys are UTF-8
+// text or numbers far below 2^63.
+func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
+
+// Scan reads in pages, so that f can use the connection.
+func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
+	const perPage = 512
+	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"
+	if r.Reverse {
+		direction = "DESC"
+	}
+	if r.Before != nil {
+		to = r.Before
+	}
+	for {
+		var page [][2][]byte
+		var key, value []byte
+		err := t.query(`SELECT key, value FROM record WHERE kind = $1 AND key >= $2 AND key < $3 AND position($4::bytea IN value) > 0
+			ORDER BY key `+direction+` LIMIT `+strconv.Itoa(perPage), args{table, from, to, notNull(r.Hint)}, args{&key, &value}, func() error {
+			page = append(page, [2][]byte{key, value})
+			return nil
+		})
+		for i := 0; err == nil && i < len(page); i++ {
+			err = f(page[i][0], page[i][1])
+		}
+		if err != nil || len(page) < perPage {
+			return err
+		}
+		if r.Reverse {
+			to = key
+		} else {
+			from = append(slices.Clip(key), 0)
+		}
+	}
+}
+
+func (t *tx) Counter(table ledger.Table) (n uint64) {
+	t.query(`SELECT n FROM counter WHERE name = $1`, args{table}, args{&n}, nil)
+	return n
+}
+
+const setCounter = `INSERT INTO counter (name, n) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET n = excluded.n`
+
+func (t *tx) SetCounter(table ledger.Table, n uint64) { t.write(setCounter, table, n) }
+
+func (t *tx) Requeue(machine string, q ledger.Queued) {
+	t.write(`UPDATE machine SET waiting = $2, claimed = $3, announce = $4 WHERE id = $1`, []byte(machine), q.Waiting, q.Claimed, q.Announce)
+}
+
+func (t *tx) Hold(submitter string, size int64) {
+	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`, []byte(submitter), size)
+}
+
+func (t *tx) Held(submitter string) (h order.Held) {
+	t.query(`SELECT coalesce(sum(size), 0)::bigint, coalesce(sum(size) FILTER (WHERE submitter = $1), 0)::bigint FROM held`,
+		args{[]byte(submitter)}, args{&h.Plane, &h.Submitter}, nil)
+	return h
+}
+
+func (t *tx) Renew(number uint64, at time.Time) {
+	if at.IsZero() {
+		t.write(`DELETE FROM renewal WHERE number = $1`, number)
+		return
+	}
+	t.exec(`INSERT INTO renewal (number, at) VALUES ($1, $2) ON CONFLICT (number) DO UPDATE SET at = excluded.at`, number, micros(at))
+}
+
+func (t *tx) Renewed(number uint64) time.Time {
+	var at int64
+	t.query(`SELECT at FROM renewal WHERE number = $1`, args{number}, args{&at}, nil)
+	return timeOf(at)
+}

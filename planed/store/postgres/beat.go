@@ -1,0 +1,185 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// The plane is up while any replica can record checks. Each such replica writes a heartbeat to the table epoch.
+// A gap between two heartbeats is an outage, and begins a new machine.Epoch (R19).
+//
+// The clock of the database measures only that gap, so it can show any time. If it jumps, the plane sees one
+// outage too many, which makes no machine absent. All other times come from the replicas.
+const (
+	beatEvery   = 500 * time.Millisecond
+	outageAfter = 2 * time.Second
+)
+
+// status is what a replica last learned about the database. No refusal depends on it.
+type status struct {
+	sync.Mutex
+	epoch               epochRow
+	learned             time.Time // when the last heartbeat succeeded, on the real clock
+	clock               time.Time // Options.Now at that moment
+	policy              machine.Policy
+	plane               planeRow
+	changed             chan struct{} // closed when plane.head changes
+	beat, visit, commit outcome
+	stats               store.Stats
+	sized               time.Time // when stats.SizeBytes was read
+}
+
+// outcome is the result of the last piece of work of one kind.
+type outcome struct {
+	err error
+	at  time.Time
+}
+
+// recent returns the error for a limited time, because no later work may come to replace it.
+func (o outcome) recent() error {
+	if time.Since(o.at) > answerFor+time.Second {
+		return nil
+	}
+	return o.err
+}
+
+func (st *status) wrote(o *outcome, err error) {
+	st.Lock()
+	defer st.Unlock()
+	*o = outcome{err, time.Now()}
+}
+
+func (st *status) reachable() error {
+	st.Lock()
+	defer st.Unlock()
+	return st.beat.err
+}
+
+func (st *status) saw(p planeRow) {
+	st.Lock()
+	defer st.Unlock()
+	if p.head != st.plane.head {
+		close(st.changed)
+		st.changed = make(chan struct{})
+	}
+	st.plane = p
+}
+
+// epochRow is the row of the table epoch.
+type epochRow struct{ beat, alive, opened, down int64 }
+
+// reopened returns the row after an outage that ends now.
+func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
+	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
+		// Not every machine had the time to return after the previous outage. That outage must not count as
+		// silence either.
+		e.down += max(0, up)
+	} else {
+		e.down = cmp.Or(e.alive, micros(now))
+	}
+	e.opened = micros(now)
+	return e
+}
+
+// jumped reports whether the clock of this replica was set since the last heartbeat.
+func (st *status) jumped(now time.Time) bool {
+	return !st.clock.IsZero() && !machine.Epoch{}.After(st.clock, now).Opened.IsZero()
+}
+
+// readEpoch returns the row, and the time on the clock of the database.
+func (t *tx) readEpoch() (e epochRow, clock int64) {
+	var now time.Time
+	t.query(`SELECT beat, alive, opened, down, clock_timestamp() FROM epoch`, nil, args{&e.beat, &e.alive, &e.opened, &e.down, &now}, nil)
+	return e, micros(now)
+}
+
+// over reports whether the last heartbeat is so old that the plane is down.
+func (e epochRow) over(clock int64) bool {
+	return timeOf(clock).Sub(timeOf(e.beat)).Abs() > outageAfter
+}
+
+// beat writes a heartbeat, and reads what the other replicas have changed.
+func (s *Store) beat(ctx context.Context) error {
+	st := &s.status
+	st.Lock()
+	policy, deaf, jumped := st.policy, st.visit.recent() != nil, st.jumped(s.opts.Now())
+	blocked := slices.ContainsFunc([]outcome{st.beat, st.visit, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
+	st.Unlock()
+	if blocked { // a statement ran out of time
+		s.evict(ctx)
+	}
+	err := s.run(ctx, checking, func(t *tx) error {
+		learned := time.Now()
+		e, clock := t.readEpoch()
+		now := s.opts.Now()
+		if e.over(clock) || jumped {
+			e = e.reopened(now, policy.Silence())
+		}
+		e.alive = micros(now)
+		if !deaf { // a replica that cannot record checks does not keep the plane up
+			// If another replica has written meanwhile, it has seen the same gap.
+			t.limit()
+			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
+			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)
+		}
+		if t.send() != nil {
+			return t.err
+		}
+		st.saw(t.plane)
+		st.Lock()
+		defer st.Unlock()
+		st.epoch, st.learned, st.clock = e, learned, now
+		return nil
+	})
+	st.wrote(&st.beat, err)
+	return err
+}
+
+// SetPolicy tells the store how long machines need to return after an outage. Until then, it assumes two minutes.
+func (s *Store) SetPolicy(p machine.Policy) {
+	s.status.Lock()
+	defer s.status.Unlock()
+	s.status.policy = p
+}
+
+// Epoch returns the last outage of the whole plane. Without a recent heartbeat, it assumes an outage that ends now.
+func (s *Store) Epoch() machine.Epoch {
+	st, now := &s.status, s.opts.Now()
+	st.Lock()
+	defer st.Unlock()
+	e := st.epoch
+	if time.Since(st.learned) > outageAfter || st.jumped(now) {
+		e = e.reopened(now, st.policy.Silence())
+	}
+	return machine.Epoch{Opened: timeOf(e.opened), Alive: timeOf(e.down)}
+}
+
+// Healthy returns the error of the last heartbeat, or of checks that have just failed. It does no I/O.
+func (s *Store) Healthy() error {
+	s.status.Lock()
+	defer s.status.Unlock()
+	return cmp.Or(s.status.beat.err, s.status.visit.recent())
+}
+
+// Ping implements store.Replicas.
+func (s *Store) Ping(context.Context) error { return s.Healthy() }
+
+// CountMachines implements store.Machines. It notices the changes of other replicas with the next heartbeat.
+func (s *Store) CountMachines() int {
+	s.status.Lock()
+	defer s.status.Unlock()
+	return int(s.status.plane.machines)
+}
+
+// AuditChanged implements store.Auditor. It notices the entries of other replicas with the next heartbeat.
+func (s *Store) AuditChanged() <-chan struct{} {
+	s.status.Lock()
+	defer s.status.Unlock()
+	return s.status.changed
+}

@@ -1,0 +1,160 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// visit is a call of ledger.Backend.Visit.
+type visit struct {
+	note
+	f func(*ledger.Hot) ledger.Trace
+}
+
+// Visit ignores ctx, because f must not run after Visit has returned. The deadlines of the worker limit the wait.
+func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
+	if !wire.IsMachineID(id) {
+		f(new(ledger.Hot))
+		return nil
+	}
+	return b.visits.do(context.Background(), &visit{note{id: id, at: at}, f})
+}
+
+// Check authenticates and records a check.
+func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, err error) {
+	var done bool
+	var refusal error
+	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
+		if out, trace, done, refusal = h.Check(&c); !done {
+			h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) // tx.Late reads the result
+		}
+		return trace
+	})
+	if err != nil || done {
+		return out, cmp.Or(err, refusal)
+	}
+	return s.CheckRow(ctx, c, out)
+}
+
+// Known implements store.Machines. If the database fails, Known returns true, so that nobody is refused wrongly.
+func (s *Store) Known(id string, by machine.Proof) (known bool) {
+	err := backend{s}.Visit(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.Trace {
+		known = by.Judge(&h.Credential) != identity.Unknown
+		return ledger.Trace{}
+	})
+	return known || err != nil
+}
+
+// visitAll answers a group of visits. It repeats those whose row another replica wrote at the same time.
+func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
+	slices.SortStableFunc(group, func(a, b *job[*visit]) int { return strings.Compare(a.work.id, b.work.id) })
+	for n := 0; n < attempts && len(group) > 0; n++ {
+		var lost map[string]bool
+		err := s.run(ctx, checking, func(t *tx) (err error) {
+			lost, err = t.visit(group)
+			return err
+		})
+		if s.status.wrote(&s.status.visit, err); err != nil {
+			return err
+		}
+		var again []*job[*visit]
+		for _, j := range group {
+			if j.err = nil; lost[j.work.id] {
+				j.err, again = store.ErrBusy, append(again, j)
+			} else {
+				s.uses.note([]note{j.work.note})
+			}
+		}
+		group = again
+	}
+	return nil
+}
+
+// hotRow is a machine during tx.visit.
+type hotRow struct {
+	ledger.Hot
+	turn, heard int64
+	pulse       []byte // as it was read; nil for an unknown machine
+	touched     bool   // heard has changed
+}
+
+// byIndex keeps the server from choosing a scan while the tables are small, and from keeping that plan.
+const byIndex = `SELECT set_config('enable_seqscan', 'off', true)`
+
+// visit reads the rows of a sorted group, decides, and writes the rows that changed. It returns the IDs of the
+// machines whose answers are void.
+func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
+	ids := make([][]byte, 0, len(group))
+	for i, j := range group {
+		if i == 0 || j.work.id != group[i-1].work.id {
+			ids = append(ids, []byte(j.work.id))
+		}
+	}
+	rows, lost := make([]hotRow, len(ids)), map[string]bool{}
+	var n int64
+	var read hotRow
+	var summary pgtype.DriverBytes
+	t.exec(byIndex)
+	err = t.query(`SELECT q.n, m.summary, m.announce, s.turn, s.heard, s.pulse FROM unnest($1::bytea[]) WITH ORDINALITY AS q (id, n),
+		LATERAL (SELECT summary, announce FROM machine WHERE id = q.id LIMIT 1) m,
+		LATERAL (SELECT turn, heard, pulse FROM seen WHERE id = q.id LIMIT 1) s`,
+		args{ids}, args{&n, &summary, &read.Orders.Announce, &read.turn, &read.heard, &read.pulse}, func() error {
+			if read.Unpack(summary, read.pulse) == nil {
+				rows[n-1] = read
+			} else {
+				lost[string(ids[n-1])] = true // a damaged row must not stop the others
+			}
+			return nil
+		})
+	if err != nil {
+		return nil, err
+	}
+	i := 0
+	for _, j := range group {
+		v := j.work
+		if v.id != string(ids[i]) {
+			i++
+		}
+		if v.trace = v.f(&rows[i].Hot); v.trace.Heard {
+			rows[i].heard, rows[i].touched = micros(v.at), true
+		}
+	}
+	return lost, t.writeSeen(ids, rows, lost)
+}
+
+// writeSeen writes the changed rows, and adds those to lost that another replica has written meanwhile.
+func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error {
+	var changed, pulses [][]byte
+	var turns, times []int64
+	for i := range rows {
+		r := &rows[i]
+		if pulse := r.Pulse(); r.pulse != nil && (r.touched || !bytes.Equal(pulse, r.pulse)) {
+			changed, pulses, turns, times = append(changed, ids[i]), append(pulses, pulse), append(turns, r.turn), append(times, r.heard)
+			lost[string(ids[i])] = true
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	t.limit()
+	t.exec(byIndex + `, set_config('synchronous_commit', 'off', true)`) // a store may lose the latest of these values
+	var id pgtype.DriverBytes
+	return t.query(`UPDATE seen SET turn = seen.turn + 1, heard = q.heard, pulse = q.pulse
+		FROM unnest($1::bytea[], $2::bigint[], $3::bigint[], $4::bytea[]) AS q (id, turn, heard, pulse)
+		WHERE seen.id = q.id AND seen.turn = q.turn RETURNING seen.id`, args{changed, turns, times, pulses}, args{&id}, func() error {
+		delete(lost, string(id))
+		return nil
+	})
+}

@@ -1,0 +1,262 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	connectFor = 3 * time.Second // for each host of the connection string
+	answerFor  = 5 * time.Second // for a free connection, and for one round trip
+	attempts   = 8               // how often work runs that conflicts with other transactions
+)
+
+// mode says how Store.run treats its statements.
+type mode struct {
+	begin     string        // "" makes each round trip a transaction of its own
+	limit     time.Duration // for one round trip; 0 means answerFor
+	idle      time.Duration // how long the server waits for the next statement; 0 means 2 s
+	checks    bool          // use Store.checks
+	lock      bool          // take the lock of the ledger
+	unguarded bool          // do not read the table plane first
+	once      bool          // do not run again after a conflict
+}
+
+const (
+	beginWrite = `BEGIN ISOLATION LEVEL READ COMMITTED`
+	beginRead  = `BEGIN ISOLATION LEVEL REPEATABLE READ`
+)
+
+var (
+	reading   = mode{}
+	checking  = mode{checks: true}
+	unguarded = mode{unguarded: true}
+	viewing   = mode{begin: beginRead, idle: answerFor, once: true}
+	scanning  = mode{begin: beginRead, limit: 30 * time.Second, idle: answerFor, once: true}
+	dumping   = mode{begin: beginRead, limit: time.Hour, idle: 5 * time.Minute, once: true}
+	writing   = mode{begin: beginWrite}
+	locking   = mode{begin: beginWrite, lock: true}
+)
+
+// args are the arguments of a statement, or the destinations of its columns.
+type args = []any
+
+// tx sends statements over one connection. Writes wait for the next read or the commit, to save round trips.
+// After the first failure, tx sends nothing and every method returns that failure.
+type tx struct {
+	s     *Store
+	ctx   context.Context
+	conn  *pgx.Conn
+	mode  mode
+	queue *pgx.Batch
+	err   error
+	plane planeRow // known after the first round trip
+	changes
+}
+
+// planeRow is the row of the table plane.
+type planeRow struct {
+	Status
+	head                             wire.AuditHead
+	auditBytes, machines, tombstones int64
+}
+
+// run calls f and commits. It returns the first failure of the database, or else the error of f.
+func (s *Store) run(ctx context.Context, m mode, f func(*tx) error) error {
+	return retry(m.once, func() error {
+		return s.withConn(ctx, m, func(t *tx) error {
+			if m.begin != "" {
+				t.exec(m.begin)
+			}
+			t.start()
+			if err := f(t); err != nil {
+				return cmp.Or(t.err, err)
+			}
+			if m.begin != "" {
+				t.exec(`COMMIT`)
+			}
+			return t.send()
+		})
+	})
+}
+
+func retry(once bool, f func() error) error {
+	for n, start := 1, time.Now(); ; n++ {
+		if err := f(); once || n == attempts || !conflict(err) || time.Since(start) > answerFor {
+			return err
+		}
+		time.Sleep(rand.N(time.Millisecond << n))
+	}
+}
+
+// withConn lends a connection to f, and rolls back an unfinished transaction.
+func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
+	pool := s.pool
+	if m.checks {
+		pool = s.checks
+	}
+	wait, cancel := context.WithTimeout(ctx, answerFor)
+	defer cancel()
+	c, err := pool.Acquire(wait)
+	if err != nil && wait.Err() != nil {
+		return errNoConnection
+	} else if err != nil {
+		return failed(err)
+	}
+	defer c.Release()
+	if m.limit == 0 { // cancelling a statement closes its connection, which a client that hangs up must not cause
+		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
+	}
+	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
+	if f, ok := errors.AsType[*failure](err); ok && f.lost {
+		c.Hijack().PgConn().Conn().Close() // the pool would wait for the server before it frees the place
+		s.pool.Reset()
+		s.checks.Reset()
+	} else if !c.Conn().IsClosed() && c.Conn().PgConn().TxStatus() != 'I' {
+		ctx, cancel := context.WithTimeout(ctx, answerFor)
+		defer cancel()
+		c.Exec(ctx, `ROLLBACK`) // after a failure, Release closes the connection
+	}
+	return err
+}
+
+// outdated returns an SQL condition that is true on a server that may have missed changes.
+func (s *Store) outdated() string {
+	if s.opts.Offline {
+		return `pg_is_in_recovery()`
+	}
+	return `current_setting('transaction_read_only') = 'on'`
+}
+
+// validate refuses a standby, so that pgx tries the next host of the connection string.
+func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
+	r := c.ExecParams(ctx, `SELECT 1 WHERE `+s.outdated(), nil, nil, nil, nil).Read()
+	if r.Err == nil && len(r.Rows) > 0 {
+		return &failure{cause: errReadOnly}
+	}
+	return r.Err
+}
+
+// limit makes the server give up before the replica does, and when the replica hangs.
+func (t *tx) limit() {
+	t.exec(`SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', $2, true)`,
+		strconv.FormatInt((t.mode.limit-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idle, 2*time.Second).Milliseconds(), 10))
+}
+
+// start queues the statements with which all work begins. They fail unless this planed may use the database.
+func (t *tx) start() {
+	if t.limit(); t.mode.unguarded {
+		return
+	}
+	sql := `SELECT oldest, state, origin, token, audit_seq, audit_hash, audit_bytes, machines, tombstones, ` + t.s.outdated() + ` FROM plane`
+	if t.mode.lock {
+		sql += ` FOR UPDATE`
+	}
+	t.queue.Queue(sql).QueryRow(func(row pgx.Row) error {
+		p, o := &t.plane, &t.s.opts
+		var oldest int
+		var origin string
+		var outdated bool
+		err := row.Scan(&oldest, &p.State, &origin, &p.Token, &p.head.Seq, &p.head.Hash, &p.auditBytes, &p.machines, &p.tombstones, &outdated)
+		p.head = cmp.Or(p.head, audit.Genesis)
+		switch {
+		case err != nil:
+			return err
+		case outdated:
+			return &failure{cause: errReadOnly, lost: true}
+		case oldest > len(o.migrations):
+			return &failure{cause: &store.NewerError{Path: "the database", Has: oldest, Max: len(o.migrations)}, final: true}
+		case origin != "" && o.Origin != "" && origin != o.Origin:
+			return &failure{cause: ErrForeign, final: true}
+		case p.State != Live && !t.s.moving:
+			return &failure{cause: p.State.Err(), final: p.State == Empty || p.State == Left}
+		}
+		return nil
+	})
+}
+
+// exec queues a statement.
+func (t *tx) exec(sql string, in ...any) error {
+	t.queue.Queue(sql, in...)
+	return t.err
+}
+
+// send sends the queued statements in one round trip.
+func (t *tx) send() error {
+	queue := t.queue
+	t.queue = new(pgx.Batch)
+	if t.err == nil && queue.Len() > 0 {
+		ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
+		defer cancel()
+		t.err = failed(t.conn.SendBatch(ctx, queue).Close())
+	}
+	return t.err
+}
+
+// query reads each row of a statement into out, and calls f unless it is nil. f must not use t.
+func (t *tx) query(sql string, in, out args, f func() error) error {
+	var stopped error
+	t.queue.Queue(sql, in...).Query(func(rows pgx.Rows) error {
+		for stopped == nil && rows.Next() {
+			if err := rows.Scan(out...); err != nil {
+				return err
+			}
+			if f != nil {
+				stopped = f()
+			}
+		}
+		return nil
+	})
+	err := t.send()
+	return cmp.Or(err, stopped)
+}
+
+// count sends a statement and returns how many rows it changed.
+func (t *tx) count(sql string, in ...any) (n int64) {
+	t.queue.Queue(sql, in...).Exec(func(tag pgconn.CommandTag) error {
+		n = tag.RowsAffected()
+		return nil
+	})
+	t.send()
+	return n
+}
+
+// query runs one statement. See tx.query.
+func (s *Store) query(ctx context.Context, sql string, in, out args, f func() error) error {
+	return s.run(ctx, mode{once: f != nil}, func(t *tx) error { return t.query(sql, in, out, f) })
+}
+
+// scan is like query, for a statement that can read all machines.
+func (s *Store) scan(ctx context.Context, sql string, in, out args, f func() error) error {
+	return s.run(ctx, scanning, func(t *tx) error { return t.query(sql, in, out, f) })
+}
+
+// exec runs one statement in a transaction, and returns how many rows it changed.
+func (s *Store) exec(ctx context.Context, sql string, in ...any) (n int64, err error) {
+	err = s.run(ctx, writing, func(t *tx) error {
+		n = t.count(sql, in...)
+		return nil
+	})
+	return n, err
+}
+
+// evict ends the connections of replicas that hold a lock and have stopped in the middle of a round trip. The
+// time limits of the server do not cover that case. A database that lacks these functions just returns an error.
+func (s *Store) evict(ctx context.Context) {
+	s.run(ctx, mode{checks: true, unguarded: true}, func(t *tx) error {
+		return t.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+			WHERE datname = current_database() AND usename = current_user AND application_name = current_setting('application_name')
+			AND backend_xid IS NOT NULL AND state = 'active' AND wait_event_type = 'Client' AND state_change < now() - interval '3 seconds'`)
+	})
+}

@@ -1,0 +1,94 @@
+package postgres
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"fleet.example/fleet/planed/redact"
+	"fleet.example/fleet/planed/store"
+)
+
+// Reasons why a database serves no plane.
+var (
+	ErrEmpty   = errors.New("the database holds no plane")
+	ErrMoving  = errors.New("planed migrate is moving the plane, or was interrupted")
+	ErrLeft    = errors.New("the plane has left this database")
+	ErrForeign = errors.New("the database belongs to another plane")
+)
+
+var (
+	errReadOnly     = errors.New("the database is read-only")
+	errNoConnection = fmt.Errorf("%w: no connection to the database is available", store.ErrBusy)
+)
+
+// failure is an error of the database. It matches store.ErrStorage. Its text contains neither the connection
+// string nor an address.
+type failure struct {
+	cause error
+	code  string // the SQLSTATE, if the server answered
+	lost  bool   // other connections to this server are probably useless too
+	final bool   // waiting does not help
+}
+
+func (f *failure) Error() string   { return f.cause.Error() }
+func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
+
+// failed turns an error of pgx into a *failure.
+func failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	if f, ok := errors.AsType[*failure](err); ok {
+		return f
+	}
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		class := e.Code[:min(2, len(e.Code))]
+		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)", redact.Addresses(e.Message), e.Code), code: e.Code,
+			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
+			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // login, database, schema, rights
+	}
+	why := "the connection failed"
+	var errno syscall.Errno
+	switch {
+	case errors.Is(err, context.Canceled):
+		return &failure{cause: context.Canceled}
+	case errors.As(err, new(pgx.ScanArgError)):
+		return &failure{cause: errors.New("the database has an unexpected table layout"), final: true}
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return &failure{cause: errors.New("the certificate of the database is not trusted"), final: true}
+	case errors.As(err, new(*net.DNSError)):
+		why = "cannot resolve its name"
+	case errors.As(err, &errno):
+		why = errno.Error()
+	case pgconn.Timeout(err), errors.Is(err, context.DeadlineExceeded):
+		why = "it does not answer"
+	case strings.Contains(err.Error(), "tls error"):
+		why = "the TLS handshake failed"
+	}
+	return &failure{cause: errors.New("cannot reach the database: " + why), lost: true}
+}
+
+func hasCode(err error, codes ...string) bool {
+	f, ok := errors.AsType[*failure](err)
+	return ok && slices.Contains(codes, f.code)
+}
+
+// conflict reports whether the server rolled a transaction back because of a serialization error or a deadlock.
+func conflict(err error) bool { return hasCode(err, "40001", "40P01") }
+
+// lasting removes store.ErrStorage from an error that waiting does not mend.
+func lasting(err error) error {
+	if f, ok := errors.AsType[*failure](err); ok && f.final {
+		return f.cause
+	}
+	return err
+}

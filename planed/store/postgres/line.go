@@ -1,0 +1,98 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/planed/store"
+)
+
+// line passes jobs to one worker in groups, because a round trip and a commit cost far more than a row.
+type line[T any] struct {
+	pace
+	jobs  chan *job[T]
+	ended chan struct{}
+}
+
+type pace struct {
+	queue, group int // how many jobs can wait, and how many a group has at most
+	// pause is how long a group collects jobs. A full group starts at once, and so does a job that meets no
+	// other one.
+	pause  time.Duration
+	strict bool // every group waits for the whole pause, which limits the rate
+}
+
+type job[T any] struct {
+	work  T
+	err   error // set by the worker
+	since time.Time
+	done  chan struct{}
+}
+
+// startLine starts a worker that calls run for each group. An error of run is the answer to all jobs.
+func startLine[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run func(context.Context, []*job[T]) error) *line[T] {
+	l := &line[T]{pace: p, jobs: make(chan *job[T], p.queue), ended: make(chan struct{})}
+	owner.Go(func() {
+		defer close(l.ended)
+		var next time.Time
+		for ctx.Err() == nil {
+			group := l.gather(ctx, next)
+			if len(group) == 0 {
+				continue
+			}
+			start := time.Now()
+			err := run(ctx, group)
+			if next = start; len(group) > 1 || len(l.jobs) > 0 || l.strict {
+				next = start.Add(l.pause)
+			}
+			for _, j := range group {
+				j.err = cmp.Or(err, j.err)
+				close(j.done)
+			}
+		}
+	})
+	return l
+}
+
+// gather waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
+func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
+	// Sleeping in steps is cheaper than waking up for each job.
+	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
+		time.Sleep(min(time.Until(until), l.pause/4))
+	}
+	for len(group) == 0 || len(group) < l.group && len(l.jobs) > 0 {
+		select {
+		case <-ctx.Done():
+			return group
+		case j := <-l.jobs:
+			if time.Since(j.since) < answerFor {
+				group = append(group, j)
+			} else {
+				j.err = store.ErrBusy
+				close(j.done)
+			}
+		}
+	}
+	return group
+}
+
+// do waits until the worker has finished a job. If ctx ends first, the job can still run.
+func (l *line[T]) do(ctx context.Context, work T) error {
+	j := &job[T]{work: work, since: time.Now(), done: make(chan struct{})}
+	select {
+	case l.jobs <- j:
+	default:
+		return store.ErrBusy
+	}
+	select {
+	case <-j.done:
+		return j.err
+	case <-l.ended:
+		return store.ErrClosed
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", store.ErrBusy, ctx.Err())
+	}
+}

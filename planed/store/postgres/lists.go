@@ -1,0 +1,185 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sort"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// presences gives each presence a number. A state has the number 3 × traits + presence.
+var presences = [...]string{wire.Present, wire.Absent, wire.Never}
+
+func stateOf(number int) machine.State { return machine.Traits(number / 3).State(presences[number%3]) }
+
+// search builds the SQL for a selection.
+type search struct {
+	store.Selection
+	epoch machine.Epoch
+	in    args
+}
+
+// number and text add an argument and return its placeholder.
+func (q *search) number(n int64) string { return q.add(n, "bigint") }
+func (q *search) text(s string) string  { return q.add([]byte(s), "bytea") }
+
+func (q *search) add(v any, kind string) string {
+	q.in = append(q.in, v)
+	return fmt.Sprintf("$%d::%s", len(q.in), kind)
+}
+
+func (q *search) starts(column, prefix string) string {
+	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.text(prefix), q.text(string(beyond([]byte(prefix)))))
+}
+
+// state returns an expression for the number of a machine's state. It agrees with machine.Policy.Presence.
+func (q *search) state() string {
+	// first finds the lowest time in a range from which machines are present.
+	first := func(from, to int64) int64 {
+		return from + int64(sort.Search(int(to-from), func(n int) bool {
+			presence, _ := q.Policy.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
+			return presence == wire.Present
+		}))
+	}
+	// Checks that are dated far in the future have a cutoff of their own, because the clock was set back.
+	future := max(0, q.Now.Add(q.Policy.Silence()).UnixMicro())
+	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END",
+		q.number(first(0, future)), q.number(future), q.number(first(future+1, 1<<60)))
+}
+
+// from returns the FROM and WHERE clauses. The server drops the join if nothing reads seen.
+func (q *search) from() string {
+	where := []string{"deleted_at = 0"}
+	for _, c := range [][2]string{{"name = %s", q.Name}, {"owner = %s", q.Owner}, {"version = %s", q.AgentVersion}, {"%s = ANY(blockers)", q.Blocker}} {
+		if c[1] != "" {
+			where = append(where, fmt.Sprintf(c[0], q.text(c[1])))
+		}
+	}
+	if q.NamePrefix != "" {
+		where = append(where, q.starts("name", q.NamePrefix))
+	}
+	if q.Prefix != "" {
+		where = append(where, "("+q.starts("name", q.Prefix)+" OR "+q.starts("id", q.Prefix)+")")
+	}
+	labels := map[bool][][]byte{}
+	for _, l := range q.Labels {
+		labels[l.Not] = append(labels[l.Not], []byte(l.Key+"="+l.Value))
+	}
+	if must := labels[false]; must != nil {
+		where = append(where, "labels @> "+q.add(must, "bytea[]"))
+	}
+	if not := labels[true]; not != nil {
+		where = append(where, "NOT (labels && "+q.add(not, "bytea[]")+")")
+	}
+	all, states := int(machine.TraitsLimit)*len(presences), []int{}
+	for n := range all {
+		if q.SelectsState(stateOf(n)) {
+			states = append(states, n)
+		}
+	}
+	if len(states) < all {
+		where = append(where, q.state()+" = ANY("+q.add(states, "bigint[]")+")")
+	}
+	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")
+}
+
+// FindMachines implements store.Lists.
+func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
+	q := search{Selection: sel, epoch: s.Epoch()}
+	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " + q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
+	var name, id []byte
+	err = s.scan(ctx, sql, q.in, args{&name, &id}, func() error {
+		found = append(found, wire.MachinePlace{Name: string(name), ID: string(id)})
+		return nil
+	})
+	return found, err
+}
+
+// Census implements store.Lists.
+func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (store.Census, error) {
+	c := store.Census{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
+	q := search{Selection: sel, epoch: s.Epoch()}
+	group := "NULL::bytea"
+	if label != "" {
+		group = "(SELECT l FROM unnest(labels) AS u (l) WHERE " + q.starts("l", label+"=") + " LIMIT 1)"
+	}
+	sql := "SELECT " + group + ", " + q.state() + ", blockers, count(*)" + q.from() + " GROUP BY 1, 2, 3 ORDER BY 1"
+	var pair []byte
+	var blockers [][]byte
+	var state, n int
+	err := s.scan(ctx, sql, q.in, args{&pair, &state, &blockers, &n}, func() error {
+		counts := &c.Rest
+		if value, ok := strings.CutPrefix(string(pair), label+"="); ok {
+			if c.Groups[value] == nil && len(c.Groups) < store.MaxGroups {
+				c.Groups[value] = new(store.Counts)
+			}
+			counts = cmp.Or(c.Groups[value], counts)
+		}
+		counts.Add(stateOf(state), n)
+		c.Add(stateOf(state), n)
+		for _, code := range blockers {
+			if len(c.Blockers) < store.MaxGroups || c.Blockers[string(code)] > 0 {
+				c.Blockers[string(code)] += n
+			}
+		}
+		return nil
+	})
+	return c, err
+}
+
+// Labels implements store.Lists.
+func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []string, err error) {
+	var q search
+	column := "l"
+	if !strings.Contains(prefix, "=") {
+		column = "substring(l, 1, position('='::bytea IN l) - 1)"
+	}
+	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " + q.starts("l", prefix) + " ORDER BY 1 LIMIT " + q.number(int64(max(0, limit)))
+	var word []byte
+	err = s.scan(ctx, sql, q.in, args{&word}, func() error {
+		words = append(words, string(word))
+		return nil
+	})
+	return words, err
+}
+
+// measure runs a statement for a method that has no error result. While the database is gone, it fails at once.
+func (s *Store) measure(sql string, in, out args, f func() error) error {
+	if err := s.status.reachable(); err != nil {
+		return err
+	}
+	return s.scan(context.Background(), sql, in, out, f)
+}
+
+// CountOrders implements store.Orders. The result is zero while the database fails.
+func (s *Store) CountOrders() (n store.OrderCounts) {
+	s.measure(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
+		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.Bytes}, nil)
+	return n
+}
+
+// Rotations implements store.Machines. The result is zero while the database fails.
+func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
+	s.measure(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
+		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.Silence().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)
+	return n
+}
+
+// Certificates implements store.Machines. The counts are zero while the database fails.
+func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certificates {
+	c := store.Certificates{Within: make([]uint64, len(within))}
+	var q search
+	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.number(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.LeftS}
+	for i, bound := range within {
+		sql += ", count(*) FILTER (WHERE certified_to <= " + q.number(micros(now.Add(bound))) + ")"
+		out = append(out, &c.Within[i])
+	}
+	s.measure(sql+" FROM machine WHERE certified_to <> 0", q.in, out, nil)
+	return c
+}

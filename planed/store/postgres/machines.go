@@ -1,0 +1,209 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// table names the columns that the store writes when it adds a row.
+type table struct{ name, columns string }
+
+var (
+	machineTable = table{"machine", "id, " + machineColumns}
+	seenTable    = table{"seen", "id, heard, pulse"}
+	auditTable   = table{"audit", "seq, at, subject, actor, entry"}
+	recordTable  = table{"record", "kind, key, value"}
+	requestTable = table{"request", "code, installation, poll, network, heard, expires, record"}
+)
+
+const machineColumns = "summary, name, owner, version, labels, blockers, traits, deleted_at, gate, url, trust, rotate_at, staged_at, certified_to, record"
+
+func (t table) insert() string {
+	places := "$1"
+	for n := range strings.Count(t.columns, ",") {
+		places += ", $" + strconv.Itoa(n+2)
+	}
+	return "INSERT INTO " + t.name + " (" + t.columns + ") VALUES (" + places + ")"
+}
+
+// machineValues returns a row of machineTable.
+func machineValues(r *machine.Row) args {
+	var h ledger.Hot
+	h.Warm(r)
+	labels, blockers := [][]byte{}, [][]byte{}
+	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // in a fixed order, so that the index sees no change
+		labels = append(labels, []byte(key+"="+r.Labels[key]))
+	}
+	for _, b := range r.Told.Blockers {
+		blockers = append(blockers, []byte(b.Code))
+	}
+	slices.SortFunc(blockers, bytes.Compare)
+	var deleted int64
+	if r.Deleted != nil {
+		deleted = micros(r.Deleted.At)
+	}
+	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Told.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
+		int64(r.Traits()), deleted, r.Gate, r.Held.URL, r.Held.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
+}
+
+// seenValues returns the first row of a machine in seenTable.
+func seenValues(r *machine.Row, heard int64) args {
+	var h ledger.Hot
+	h.Sequence.Late(r.Told.Instance, r.Told.Seq)
+	return args{[]byte(r.ID), heard, h.Pulse()}
+}
+
+// storedMachine has the values of a machine that are not in machine.Row.
+type storedMachine struct {
+	ledger.Hot
+	revision int64
+}
+
+// machines reads the rows that an SQL condition selects.
+func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) {
+	var id, record, summary, pulse []byte
+	var heard int64
+	var uses [3][]int64
+	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.last
+	for _, kind := range ledger.Kinds {
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id)`
+	}
+	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
+	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {
+		r, _, err := ledger.DecodeMachine(string(id), record)
+		if err := cmp.Or(err, m.Unpack(summary, pulse)); err != nil {
+			return err
+		}
+		m.Recall(r)
+		r.LastCheck = timeOf(heard)
+		for i, u := range []*machine.Uses{&r.GateUses, &r.URLUses, &r.TrustUses} {
+			if uses[i] != nil {
+				*u = machine.Uses{Count: uses[i][0], Last: timeOf(uses[i][1])}
+			}
+		}
+		rows = append(rows, r)
+		return nil
+	})
+	return rows, err
+}
+
+func (t *tx) Machine(id string) (*machine.Row, error) {
+	where := `m.id = $1`
+	if t.mode.lock {
+		where += ` FOR UPDATE OF m` // UpdateMachine writes rows without the lock of the ledger
+	}
+	rows, err := t.machines(where, []byte(id))
+	if err != nil || len(rows) == 0 {
+		return nil, cmp.Or(err, store.ErrNotFound)
+	}
+	return rows[0], nil
+}
+
+func (t *tx) Late(_ string, mark wire.CheckHeader) bool {
+	return t.last.Sequence.Late(mark.Instance, mark.Seq)
+}
+
+func (t *tx) PutMachine(r *machine.Row) {
+	if t.wrote = true; t.mode.lock {
+		t.writeMachine(r)
+	} else {
+		t.put = r
+	}
+}
+
+func (t *tx) writeMachine(r *machine.Row) *pgx.QueuedQuery {
+	t.last.revision++
+	return t.queue.Queue(`UPDATE machine SET (`+machineColumns+`, revision) = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
+		WHERE id = $1 AND revision = $17::bigint - 1`, append(machineValues(r), t.last.revision)...)
+}
+
+func (t *tx) AddMachine(r *machine.Row) {
+	t.write(machineTable.insert(), machineValues(r)...)
+	t.write(seenTable.insert(), seenValues(r, 0)...)
+	t.Put(ledger.Installations, []byte(r.Installation.Hex()), []byte(r.ID))
+	t.plane.machines++
+}
+
+func (t *tx) CountDeletion() {
+	t.plane.machines--
+	t.plane.tombstones++
+}
+
+func (t *tx) Owns(person string) (owns bool, err error) {
+	err = t.query(`SELECT EXISTS (SELECT 1 FROM machine WHERE owner = $1 AND deleted_at = 0)`, args{[]byte(person)}, args{&owns}, nil)
+	return owns, err
+}
+
+// Import adds new rows and their audit events in one transaction. It checks no rights. Benchmarks use it,
+// because a million single admissions take too long.
+func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
+	return s.updates.do(ctx, func(t *tx) error {
+		for _, r := range rows {
+			t.AddMachine(r)
+		}
+		return t.Append(events...)
+	})
+}
+
+// chunk is how many rows a list reads at once. A row can be 64 KB, and many clients can be slow.
+const chunk = 128
+
+// eachOf calls f for the rows that an SQL condition selects, after it has released the connection.
+func (s *Store) eachOf(ctx context.Context, f func(*machine.Row) error, where string, in ...any) error {
+	var rows []*machine.Row
+	err := s.run(ctx, reading, func(t *tx) (err error) {
+		rows, err = t.machines(where, in...)
+		return err
+	})
+	for i := 0; err == nil && i < len(rows); i++ {
+		err = f(rows[i])
+	}
+	return err
+}
+
+// EachMachine implements store.Machines.
+func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) error {
+	for after := ""; ; {
+		n := 0
+		err := s.eachOf(ctx, func(r *machine.Row) error {
+			after, n = r.ID, n+1
+			return f(r)
+		}, `m.id > $1 AND deleted_at = 0 ORDER BY m.id LIMIT `+strconv.Itoa(chunk), []byte(after))
+		if err != nil || n < chunk {
+			return err
+		}
+	}
+}
+
+// ReadMachines implements store.Lists.
+func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []wire.MachinePlace, f func(*machine.Row) error) error {
+	for part := range slices.Chunk(places, chunk) {
+		var ids [][]byte
+		for _, p := range part {
+			ids = append(ids, []byte(p.ID))
+		}
+		err := s.eachOf(ctx, func(r *machine.Row) error {
+			if !sel.Selects(r, s.Epoch()) {
+				return nil
+			}
+			return f(r)
+		}, `m.id = ANY($1::bytea[]) ORDER BY array_position($1::bytea[], m.id)`, ids)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"reflect"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// Stats implements store.Maintenance. While the database fails, it returns the last known counts.
+func (s *Store) Stats() store.Stats {
+	st, now := &s.status, s.opts.Now()
+	st.Lock()
+	n, sized := st.stats, st.sized
+	st.Unlock()
+	err := s.measure(`SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
+		(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
+		args{ledger.Persons, ledger.Tokens}, args{&n.Machines, &n.Tombstones, &n.AuditBytes, &n.AuditEntries, &n.Persons, &n.Tokens}, nil)
+	if err == nil && now.Sub(sized).Abs() > time.Minute {
+		s.measure(`SELECT pg_database_size(current_database())`, nil, args{&n.SizeBytes}, nil) // not every database has this function
+		sized = now
+	}
+	st.Lock()
+	defer st.Unlock()
+	st.stats, st.sized = n, sized
+	n.Queued, n.LastFlush = len(s.updates.jobs), timeOf(st.epoch.alive)
+	if err := cmp.Or(err, st.visit.recent(), st.commit.recent()); err != nil {
+		n.WriteError = err.Error()
+	}
+	return n
+}
+
+// expire removes what has expired. Every replica runs it every hour, so a failure needs no handling.
+func (s *Store) expire(ctx context.Context, now time.Time) {
+	s.Expire(ctx, now)
+	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))
+	s.exec(ctx, `DELETE FROM report WHERE at < $1`, micros(now.Add(-24*time.Hour)))
+	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.KeptFor)))
+	for n := int64(pruneGroup); n == pruneGroup; {
+		n, _ = ledger.Result(ctx, s.update, func(t *tx) (int64, error) {
+			var ids [][]byte
+			t.query(`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
+				args{micros(now.Add(-ledger.TombstonesFor)), pruneGroup}, args{&ids}, nil)
+			t.write(`DELETE FROM machine WHERE id = ANY($1)`, ids)
+			t.write(`DELETE FROM seen WHERE id = ANY($1)`, ids)
+			t.plane.tombstones -= int64(len(ids))
+			return int64(len(ids)), nil
+		})
+	}
+}
+
+// Dump is a ledger.Dump of one snapshot. It blocks no replica.
+func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
+	return s.run(ctx, dumping, func(t *tx) error {
+		e, _ := t.readEpoch()
+		if t.err != nil {
+			return t.err
+		}
+		err := ledger.DumpFacts(t, uint64(e.alive), f)
+		var item ledger.Item
+		var seq uint64
+		dump := func(table ledger.Table, sql string, in, out args) {
+			if item = (ledger.Item{Table: table}); err != nil {
+				return
+			}
+			err = t.query(sql+` ORDER BY 1`, in, out, func() error {
+				if table == ledger.Audit {
+					item.Key = ledger.SeqKey(seq)
+				}
+				return f(item)
+			})
+		}
+		dump(ledger.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
+		dump(ledger.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.Heard})
+		dump(ledger.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
+		for _, table := range ledger.Tables {
+			dump(table, `SELECT key, value FROM record WHERE kind = $1`, args{table}, args{&item.Key, &item.Value})
+		}
+		return err
+	})
+}
+
+// asFile copies one snapshot to a temporary bbolt file, and calls f with that file.
+func (s *Store) asFile(ctx context.Context, f func(*os.File) error) error {
+	file, err := durable.CreateTemp(s.opts.Dir, "snapshot")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if err := bolt.Build(ctx, file.Name(), "", s.Dump); err != nil {
+		return err
+	}
+	return f(file)
+}
+
+// Backup writes a bbolt file, so that all planes have the same backups and the same restore.
+func (s *Store) Backup(ctx context.Context, w io.Writer) error {
+	return s.asFile(ctx, func(file *os.File) error {
+		_, err := io.Copy(w, file)
+		return err
+	})
+}
+
+// Verify checks the values that only this store has. It then verifies the records as a restore would.
+func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
+	err = s.run(ctx, dumping, func(t *tx) error {
+		return t.verify(func(format string, a ...any) {
+			if len(problems) < 100 {
+				problems = append(problems, fmt.Sprintf(format, a...))
+			}
+		})
+	})
+	if err != nil || len(problems) > 0 {
+		return problems, err
+	}
+	err = s.asFile(ctx, func(file *os.File) error {
+		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, Unloaded: true})
+		if damage, ok := errors.AsType[*store.DamagedError](err); ok {
+			problems = []string{damage.Problem}
+			return nil
+		} else if err != nil {
+			return err
+		}
+		defer copied.Close()
+		problems, err = copied.Verify(ctx)
+		return err
+	})
+	return problems, err
+}
+
+// verify compares the derived columns and the totals with the records.
+func (t *tx) verify(say func(string, ...any)) error {
+	var id, record []byte
+	var seen bool
+	var machines, tombstones, queued, n int64
+	out := args{&id, &record, &seen, &n}
+	for _, v := range machineValues(new(machine.Row))[1:] {
+		out = append(out, reflect.New(reflect.TypeOf(v)).Interface())
+	}
+	t.query(`SELECT id, record, turn IS NOT NULL, waiting + claimed, `+machineColumns+` FROM machine LEFT JOIN seen USING (id)`, nil, out, func() error {
+		r, _, err := ledger.DecodeMachine(string(id), record)
+		if err != nil {
+			say("machine: %s", err)
+			return nil
+		}
+		if queued += n; r.Deleted == nil {
+			machines++
+		} else {
+			tombstones++
+		}
+		if !seen {
+			say("machine %s has no row in the table seen", id)
+		}
+		want, names := machineValues(r)[1:], strings.Split(machineColumns, ", ")
+		for i, name := range names[:len(names)-1] {
+			if !reflect.DeepEqual(reflect.ValueOf(out[4+i]).Elem().Interface(), want[i]) {
+				say("the column %s of machine %s contradicts its record", name, id)
+			}
+		}
+		return nil
+	})
+	if p := t.plane; p.machines != machines || p.tombstones != tombstones {
+		say("the store counts %d machines and %d deleted ones, but has %d and %d", p.machines, p.tombstones, machines, tombstones)
+	}
+	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{ledger.OpenOrders}, args{&n}, nil); n != queued {
+		say("the machines count %d unfinished orders, but the queues have %d", queued, n)
+	}
+	last := audit.Genesis
+	t.query(`SELECT entry FROM audit ORDER BY seq DESC LIMIT 1`, nil, args{&record}, func() error {
+		e, err := ledger.DecodeEntry(record)
+		last = audit.Head(e)
+		return err
+	})
+	if last != t.plane.head {
+		say("the audit log does not end with its recorded head, entry %d", t.plane.head.Seq)
+	}
+	return t.err
+}

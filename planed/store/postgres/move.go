@@ -1,0 +1,223 @@
+package postgres
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// State says whether a database holds a plane. Replicas use only a Live one.
+type State string
+
+// The states, in the order in which a database passes them.
+const (
+	Empty    State = "empty"
+	Arriving State = "arriving"
+	Live     State = "live"
+	Leaving  State = "leaving"
+	Left     State = "left"
+)
+
+// Err says why a database in this state serves no plane.
+func (s State) Err() error {
+	switch s {
+	case Live:
+		return nil
+	case Empty:
+		return ErrEmpty
+	case Left:
+		return ErrLeft
+	}
+	return ErrMoving
+}
+
+// Status is the state of a database, with the token of the move that set the state.
+type Status struct {
+	State State
+	Token string
+}
+
+var errOtherMove = errors.New("another planed migrate has changed the database")
+
+// Database is a database in any State, for package migrate.
+type Database struct{ s *Store }
+
+// Connect prepares the connections to the database of the plane that origin identifies.
+func Connect(dsn secret.Text, origin string) (*Database, error) {
+	s, err := connect(dsn, Options{Origin: origin})
+	if err != nil {
+		return nil, err
+	}
+	s.moving = true
+	return &Database{s}, nil
+}
+
+// Close closes the connections.
+func (d *Database) Close() { d.s.disconnect() }
+
+// Dump is a ledger.Dump.
+func (d *Database) Dump(ctx context.Context, f func(ledger.Item) error) error {
+	return d.s.Dump(ctx, f)
+}
+
+// Status applies missing migrations and returns the status. It creates the first tables only if create is true.
+func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
+	if err := d.s.migrate(ctx, create); errors.Is(err, ErrEmpty) {
+		return Status{State: Empty}, nil
+	} else if err != nil {
+		return Status{}, err
+	}
+	p, err := d.s.readPlane(ctx)
+	return p.Status, err
+}
+
+// Serving reports whether a replica writes heartbeats. It watches them for up to two seconds.
+func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
+	err = d.s.run(ctx, reading, func(t *tx) error {
+		first, clock := t.readEpoch()
+		for n := 0; n < int(outageAfter/beatEvery) && !first.over(clock) && !serving; n++ {
+			time.Sleep(beatEvery)
+			e, _ := t.readEpoch()
+			serving = e.beat != first.beat
+		}
+		return nil
+	})
+	return serving, err
+}
+
+// Set changes the status if it is still from. It waits for the running changes of all replicas.
+func (d *Database) Set(ctx context.Context, from, to Status) error {
+	return d.in(ctx, locking, from, func(t *tx) error {
+		t.plane.Status = to
+		return nil
+	})
+}
+
+func (d *Database) in(ctx context.Context, m mode, want Status, f func(*tx) error) error {
+	return d.s.locked(ctx, m, func(t *tx) error {
+		if t.plane.Status != want {
+			return errOtherMove
+		}
+		return f(t)
+	})
+}
+
+var loading = mode{begin: beginWrite, lock: true, limit: 2 * time.Minute, idle: time.Minute}
+
+// Load replaces the content of a database that is Arriving with this token.
+func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) error {
+	mine := Status{Arriving, token}
+	err := d.in(ctx, loading, mine, func(t *tx) error {
+		t.plane = planeRow{Status: mine, head: audit.Genesis}
+		t.exec(`UPDATE plane SET origin = $1`, d.s.opts.Origin)
+		return t.exec(`TRUNCATE machine, seen, audit, record, counter, held, renewal, request, used, report, shared`)
+	})
+	if err != nil {
+		return err
+	}
+	var done loader
+	err = from.InGroups(ctx, func(group []ledger.Item) error {
+		before := done
+		return d.in(ctx, loading, mine, func(t *tx) error {
+			done = before
+			return done.load(t, group)
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return d.in(ctx, loading, mine, func(t *tx) error {
+		for _, table := range []table{machineTable, seenTable, auditTable, recordTable} {
+			t.exec(`ANALYZE ` + table.name)
+		}
+		return nil
+	})
+}
+
+// loader is the state of Load between two groups: the queue of orders that was read last.
+type loader struct {
+	machine string
+	queue   []order.Entry
+}
+
+func (l *loader) load(t *tx, group []ledger.Item) error {
+	rows, held := map[table][]args{}, map[string]int64{}
+	queues := map[string][]order.Entry{}
+	add := func(to table, values args) { rows[to] = append(rows[to], values) }
+	for _, item := range group {
+		if err := t.loadItem(item, add); err != nil {
+			return err
+		}
+		if item.Table != ledger.OpenOrders {
+			continue
+		}
+		id, e, err := ledger.DecodeOpen(item.Key, item.Value)
+		if err != nil {
+			return err
+		}
+		if id != l.machine {
+			*l = loader{machine: id}
+		}
+		l.queue = append(l.queue, e)
+		queues[id] = l.queue
+		held[e.Submitter] += e.Size
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
+	defer cancel()
+	for table, values := range rows {
+		if _, err := t.conn.CopyFrom(ctx, pgx.Identifier{table.name}, strings.Split(table.columns, ", "), pgx.CopyFromRows(values)); err != nil {
+			return failed(err)
+		}
+	}
+	for id, queue := range queues {
+		t.Requeue(id, ledger.QueuedOf(queue))
+	}
+	for submitter, size := range held {
+		t.Hold(submitter, size)
+	}
+	return nil
+}
+
+// loadItem passes the rows of an item to add, and updates the totals.
+func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
+	switch key := string(item.Key); {
+	case item.Table == ledger.Facts && key == ledger.FactAlive:
+		t.exec(`UPDATE epoch SET beat = 0, opened = 0, down = 0, alive = $1`, binary.BigEndian.Uint64(item.Value))
+	case item.Table == ledger.Facts && key != ledger.FactPruned:
+		t.SetCounter(ledger.Table(key), binary.BigEndian.Uint64(item.Value))
+	case item.Table == ledger.Audit:
+		e, err := ledger.DecodeEntry(item.Value)
+		if err != nil {
+			return err
+		}
+		add(auditTable, t.nextEntry(e, item.Value))
+	case item.Table == ledger.Machines:
+		r, _, err := ledger.DecodeMachine(key, item.Value)
+		if err != nil {
+			return err
+		}
+		if t.plane.machines++; r.Deleted != nil {
+			t.CountDeletion()
+		}
+		add(machineTable, machineValues(r))
+		add(seenTable, seenValues(r, item.Heard))
+	case item.Table == ledger.Requests:
+		w, err := ledger.DecodeRequest(item.Key, item.Value)
+		if err != nil {
+			return err
+		}
+		add(requestTable, requestValues(w))
+	default:
+		add(recordTable, args{string(item.Table), item.Key, notNull(item.Value)})
+	}
+	return nil
+}

@@ -1,0 +1,241 @@
+// Package postgres keeps the store of a plane in a PostgreSQL database, which several replicas share. Package
+// ledger has the rules and the formats of the records.
+//
+// # Why replicas agree
+//
+//   - No replica has a copy of a row. Every decision reads the database after its request arrived. The same
+//     round trip verifies that the server accepts writes, so an outdated standby decides nothing.
+//   - Changes lock the only row of the table plane, which holds the head of the audit log. They therefore run
+//     one after the other, as in one process. The server ends a transaction whose replica hangs.
+//   - A change to one machine that has no audit entry does not take that lock. It writes only if the revision of
+//     the row is still the one that it read. Otherwise, it runs again with the lock.
+//   - A plain check takes no lock that lasts between two round trips. It reads the machine's row in seen, and
+//     writes it if no other replica did so in between. Otherwise, it reads again.
+//
+// # Failures
+//
+// The first failure of a statement ends its transaction and replaces every decision with store.ErrStorage or
+// store.ErrBusy. A transaction runs again only if the server says that it was rolled back. If the answer to a
+// commit is lost, the change is complete or absent, together with its audit entries. The caller gets an error,
+// as if its own connection had lost the answer.
+//
+// The store uses no advisory locks and no notifications, and its settings last for one transaction.
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// Options are the options of Open. The zero value is for a running plane.
+type Options struct {
+	Create bool // turn an empty database into an empty plane
+	// Offline opens the store for maintenance. The store then sends no heartbeat, and can read a primary server
+	// that has turned read-only.
+	Offline bool
+	// Origin identifies the plane of the caller. If it is set, the database of another plane is refused.
+	Origin string
+	Dir    string           // for temporary files; "" means the directory of the system
+	Now    func() time.Time // nil means time.Now; several goroutines call it
+
+	gatherFor  time.Duration // 0 means 20 ms
+	migrations []string      // nil means the embedded ones
+}
+
+// Store is a store.Store in a PostgreSQL database.
+type Store struct {
+	*ledger.Ledger
+	opts   Options
+	pool   *pgxpool.Pool
+	checks *pgxpool.Pool // for checks and heartbeats, so that slow lists cannot make machines absent
+	moving bool          // the store belongs to a Database, and works in every State
+
+	visits   *line[*visit]
+	updates  *line[func(*tx) error]
+	requests *line[*enroll.Waiting]
+	uses     uses
+	status   status
+
+	stop    context.CancelFunc
+	workers sync.WaitGroup
+	closed  sync.Once
+}
+
+var _ store.Store = (*Store)(nil)
+
+// ReadDSN reads a connection string from a file that only its owner can read.
+func ReadDSN(file string) (secret.Text, error) {
+	b, err := durable.ReadPrivate(file, 16<<10)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
+	}
+	dsn := secret.Of(strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")))
+	if _, err := parseDSN(dsn); err != nil {
+		return secret.Text{}, fmt.Errorf("cannot use %s: %w", file, err)
+	}
+	return dsn, nil
+}
+
+func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
+	c, err := pgxpool.ParseConfig(dsn.Reveal())
+	if missing, ok := errors.AsType[*fs.PathError](err); ok {
+		return nil, fmt.Errorf("the connection string names a file that cannot be read: %w", missing)
+	}
+	if err != nil || dsn.Empty() { // the error of pgx can quote the password
+		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE")
+	}
+	return c, nil
+}
+
+// connect returns a store that has no connection and no workers yet.
+func connect(dsn secret.Text, opts Options) (*Store, error) {
+	c, err := parseDSN(dsn)
+	if err != nil {
+		return nil, err
+	}
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
+	if opts.migrations == nil {
+		opts.migrations = embedded()
+	}
+	s := &Store{opts: opts, stop: func() {}}
+	s.Ledger = ledger.New(backend{s})
+	s.status.changed = make(chan struct{})
+	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
+		c.MaxConns = 8
+	}
+	c.PingTimeout = connectFor
+	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, connectFor)
+	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
+	c.ConnConfig.ValidateConnect = s.validate
+	few := c.Copy()
+	few.MaxConns, few.MinConns, few.MinIdleConns = 2, 0, 0
+	if s.pool, err = pgxpool.NewWithConfig(context.Background(), c); err != nil {
+		return nil, err
+	}
+	if s.checks, err = pgxpool.NewWithConfig(context.Background(), few); err != nil {
+		s.pool.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// Open opens the store and applies missing migrations. The error wraps store.ErrStorage or store.ErrBusy only if
+// waiting can help.
+func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
+	s, err := connect(dsn, opts)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.prepare(ctx); err != nil {
+		s.disconnect()
+		return nil, lasting(err)
+	}
+	work, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	pause := cmp.Or(opts.gatherFor, 20*time.Millisecond)
+	s.visits = startLine(work, &s.workers, pace{queue: 8192, group: 256, pause: pause}, s.visitAll)
+	s.updates = startLine(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
+	s.requests = startLine(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
+	if !opts.Offline {
+		s.every(work, beatEvery, func() { s.beat(work) })
+		s.every(work, time.Second, func() { s.flushUses(work) }) // after a failure, the next run writes the same values
+		s.every(work, 5*time.Second, func() { s.FlushTokens(work) })
+		opened := s.opts.Now()
+		s.workers.Go(func() { s.expire(work, opened) })
+		s.every(work, time.Hour, func() { s.expire(work, s.opts.Now()) })
+	}
+	return s, nil
+}
+
+func (s *Store) prepare(ctx context.Context) error {
+	if err := s.migrate(ctx, s.opts.Create); err != nil {
+		return err
+	}
+	if s.opts.Create {
+		err := s.run(ctx, unguarded, func(t *tx) error {
+			return t.exec(`UPDATE plane SET state = $1 WHERE state = $2`, Live, Empty)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if s.opts.Offline {
+		return s.run(ctx, reading, func(*tx) error { return nil })
+	}
+	return s.beat(ctx)
+}
+
+func (s *Store) every(ctx context.Context, d time.Duration, f func()) {
+	s.workers.Go(func() {
+		tick := time.NewTicker(d)
+		defer tick.Stop()
+		for ctx.Err() == nil {
+			select {
+			case <-ctx.Done():
+			case <-tick.C:
+				f()
+			}
+		}
+	})
+}
+
+// Flush writes the uses of tokens and of retiring material. It also makes the commits durable that did not wait
+// for the disk.
+func (s *Store) Flush(ctx context.Context) error {
+	if s.opts.Offline {
+		return nil
+	}
+	if _, err := s.exec(ctx, setCounter, "flush", 0); err != nil {
+		return err
+	}
+	return cmp.Or(s.flushUses(ctx), s.FlushTokens(ctx))
+}
+
+// Close flushes if the database works, and closes the connections.
+func (s *Store) Close() error {
+	if s.Healthy() == nil {
+		s.Flush(context.Background()) // a store may lose these values
+	}
+	s.disconnect()
+	return nil
+}
+
+func (s *Store) disconnect() {
+	s.closed.Do(func() {
+		s.stop()
+		s.workers.Wait()
+		s.pool.Close()
+		s.checks.Close()
+	})
+}
+
+// micros returns a time as the tables store it.
+func micros(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
+}
+
+func timeOf(micros int64) time.Time {
+	if micros == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(micros).UTC()
+}

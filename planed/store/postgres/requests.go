@@ -1,0 +1,115 @@
+package postgres
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// requestValues returns a row of requestTable.
+func requestValues(w *enroll.Waiting) args {
+	return args{[]byte(w.Code.Hex()), []byte(w.Installation.Hex()), []byte(w.Poll.Hex()), w.From[:], micros(w.Heard), micros(w.ExpiresAt),
+		ledger.EncodeRequest(w.Request)}
+}
+
+// Enroll implements store.Enrollments. Strangers can call it, so a replica writes at most 400 requests per second,
+// over one connection and without the lock of the ledger.
+func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error {
+	return s.requests.do(ctx, &enroll.Waiting{Request: r, Code: code, Heard: r.At})
+}
+
+func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) error {
+	return s.run(ctx, writing, func(t *tx) error {
+		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
+		t.exec(setCounter, ledger.Requests, 0) // the replicas take turns on this row
+		var n int64
+		t.query(`SELECT count(*) FROM request`, nil, args{&n}, nil)
+		t.exec(byIndex)
+		for _, j := range group {
+			j.err = t.enroll(j.work, &n)
+		}
+		return nil
+	})
+}
+
+// enroll adds a request to a table that has *n rows.
+func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
+	values := requestValues(w)
+	if t.count(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
+		return store.ErrExists
+	}
+	*n -= t.count(`DELETE FROM request WHERE installation = $1 OR poll = $2`, values[1], values[2])
+	if *n >= enroll.MaxPending {
+		*n -= t.relieve(w)
+	}
+	if *n >= enroll.MaxPending {
+		return store.ErrFull
+	}
+	*n++
+	return t.exec(requestTable.insert(), values...)
+}
+
+// relieve lets enroll.Table choose the requests that make room for w. It returns how many it removed.
+func (t *tx) relieve(w *enroll.Waiting) int64 {
+	var table enroll.Table
+	var codes []secret.Digest
+	var code, network []byte
+	var heard, expires int64
+	var looked bool
+	t.query(`SELECT code, network, heard, expires, looked FROM request ORDER BY code`, nil, args{&code, &network, &heard, &expires, &looked}, func() error {
+		d, err := secret.ParseDigest(string(code))
+		old := &enroll.Waiting{Code: d, Heard: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
+		copy(old.From[:], network)
+		table.Add(old)
+		codes = append(codes, d)
+		return err
+	})
+	table.Add(&enroll.Waiting{Request: enroll.Request{At: w.At}})
+	var gone [][]byte
+	for _, d := range codes {
+		if table.Code(d) == nil {
+			gone = append(gone, []byte(d.Hex()))
+		}
+	}
+	// A person may have looked at a request since it was read.
+	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
+}
+
+// Poll implements store.Enrollments. A machine that polls too often causes no additional writes.
+func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
+	var waits bool
+	err := s.run(ctx, reading, func(t *tx) error {
+		key := []byte(poll.Hex())
+		var heard int64
+		t.exec(byIndex)
+		t.query(`SELECT true, heard FROM request WHERE poll = $1 AND expires > $2`, args{key, micros(now)}, args{&waits, &heard}, nil)
+		if waits && now.Sub(timeOf(heard)) >= enroll.PollEvery/2 {
+			t.limit()
+			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
+			t.exec(`UPDATE request SET heard = $2 WHERE poll = $1 AND heard = $3`, key, micros(now), heard)
+		}
+		return nil
+	})
+	if err != nil || waits {
+		return store.Polled{}, err
+	}
+	return s.Collect(ctx, poll, now)
+}
+
+func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {
+	key := []byte(code.Hex())
+	var record []byte
+	t.err = t.query(`UPDATE request SET looked = true WHERE code = $1 AND expires > $2 RETURNING record`, args{key, micros(now)}, args{&record}, func() (err error) {
+		w, err = ledger.DecodeRequest(key, record)
+		return err
+	})
+	return w
+}
+
+func (t *tx) Decided(w *enroll.Waiting) {
+	t.write(`DELETE FROM request WHERE code = $1`, []byte(w.Code.Hex()))
+}

@@ -1,0 +1,68 @@
+package postgres
+
+import (
+	"context"
+	"embed"
+	"io/fs"
+	"time"
+)
+
+// A released migration never changes. A new one only adds tables, indexes and columns with defaults, so that the
+// previous release keeps running next to the new one. A migration that ends the support of older releases raises
+// plane.oldest.
+//
+//go:embed migrations/*.sql
+var migrationFiles embed.FS
+
+// embedded returns the migrations. The first one has the version 1.
+func embedded() (all []string) {
+	names, _ := fs.Glob(migrationFiles, "migrations/*.sql") // embedded files are always readable
+	for _, name := range names {
+		b, _ := migrationFiles.ReadFile(name)
+		all = append(all, string(b))
+	}
+	return all
+}
+
+// version returns the last migration that was applied, or 0.
+func (s *Store) version(ctx context.Context) (has int, err error) {
+	err = s.run(ctx, unguarded, func(t *tx) error { return t.query(`SELECT version FROM plane`, nil, args{&has}, nil) })
+	if hasCode(err, "42P01") { // no such table
+		return 0, nil
+	}
+	return has, err
+}
+
+// migrate applies the missing migrations, each in one transaction. If several replicas try at once, one succeeds
+// and the others find its result.
+func (s *Store) migrate(ctx context.Context, create bool) error {
+	var last error
+	for tried := -1; ; {
+		has, err := s.version(ctx)
+		switch {
+		case err != nil || has >= len(s.opts.migrations):
+			return err
+		case has == 0 && !create:
+			return ErrEmpty
+		case has == tried:
+			return last
+		}
+		tried = has
+		last = s.run(ctx, mode{begin: beginWrite, limit: 10 * time.Minute, idle: answerFor, unguarded: true}, func(t *tx) error {
+			// A migration that waits for a table makes all checks wait behind it, so it gives up soon.
+			if has > 0 {
+				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
+				if t.count(`UPDATE plane SET version = version + 1 WHERE version = $1`, has) == 0 {
+					return nil
+				}
+			}
+			if t.send() != nil {
+				return t.err
+			}
+			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
+			defer cancel()
+			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
+			return failed(err)
+		})
+	}
+}
