@@ -35,6 +35,8 @@ func serveCommand(version string) *command.Command {
 			"For systemd, use Type=notify. The watchdog is supported.",
 		Flags: []cli.Flag{dataFlag(),
 			&cli.StringSliceFlag{Name: "listen", Usage: "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"},
+			&cli.StringFlag{Name: "postgres-dsn-file", Usage: "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"},
+			&cli.StringFlag{Name: "replica-name", Usage: "call this replica `NAME` (default: host name and port)"},
 			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"},
 			&cli.StringFlag{Name: "mtls-listen", Usage: "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"},
 			&cli.StringFlag{Name: "mtls-url", Usage: "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"},
@@ -143,6 +145,13 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 	if len(o.Listen) == 0 {
 		o.Listen = []string{listenAddr(o.Plane.URL)}
 	}
+	if o.DSNFile, o.Replica = c.String("postgres-dsn-file"), c.String("replica-name"); o.Replica == "" {
+		host, _ := os.Hostname()
+		_, port, _ := net.SplitHostPort(o.Listen[0])
+		o.Replica = host + ":" + port
+	} else if err := wire.CheckName(o.Replica); err != nil {
+		return nil, fault.Usagef("--replica-name: %s", err)
+	}
 	return o, nil
 }
 
@@ -183,8 +192,18 @@ func runServe(ctx context.Context, o *server.Options) error {
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
 
-	s, err := server.Start(o)
-	if err != nil {
+	if unlock, err := datadir.Lock(o.Dir); err == nil {
+		defer unlock()
+	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // otherwise, the store waits for its own lock
+		return err
+	}
+	if o.DSNFile != "" {
+		if err := datadir.UsePostgres(o.Dir, o.DSNFile); err != nil {
+			return err
+		}
+	}
+	s, err := server.Await(ctx, o)
+	if s == nil {
 		return err
 	}
 	return s.Run(ctx, hup)

@@ -80,7 +80,7 @@ func (m *Member) Run(ctx context.Context) {
 func (m *Member) Leave(ctx context.Context) error { return m.report(ctx, admin.ReplicaStopped) }
 
 func (m *Member) round(running context.Context) error {
-	ctx, cancel := context.WithTimeout(running, trustFor)
+	ctx, cancel := context.WithTimeout(store.Urgent(running), trustFor)
 	defer cancel()
 	m.mu.Lock()
 	r, began := m.next, time.Now()

@@ -13,6 +13,7 @@ import (
 type Options struct {
 	Dir             string
 	Replica         string // name of this process among the replicas
+	DSNFile         string // empty if the directory decides where the store is
 	Plane           datadir.Plane
 	Listen          []string
 	MTLSListen      string

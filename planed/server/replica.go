@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
-	"fleet.example/fleet/planed/store"
 )
 
 // asReplica is the part of a Server that only a replica has.
@@ -30,10 +29,10 @@ type asReplica struct {
 // openReplica brings the data directory up to date, if the plane can have several replicas.
 func (s *Server) openReplica() error {
 	o, ctx := s.opts, context.Background()
-	if _, shared := s.store.(interface{ Healthy() error }); !shared {
-		return nil
+	if dsnFile, err := datadir.DSNFile(o.Dir); dsnFile == "" {
+		return err
 	}
-	board, err := replica.OpenBoard(ctx, s.store.(store.Replicas), o.Dir)
+	board, err := replica.OpenBoard(ctx, s.store, o.Dir)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -43,13 +44,33 @@ func reportStart(log hclog.Logger) (done func()) {
 func (s *Server) patiently(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
-		if !errors.Is(err, store.ErrBusy) {
+		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // Await repeats the whole start of a replica
 			return err
 		}
 		s.opts.Log.Warn("the store is slow; waiting for it")
 		select {
 		case <-ctx.Done():
 			return err
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// Await is like Start, but a replica waits for its database. If ctx ends meanwhile, Await returns nil, nil.
+func Await(ctx context.Context, o *Options) (*Server, error) {
+	for last := ""; ; {
+		s, err := Start(o)
+		if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile == "" || !errors.Is(err, store.ErrStorage) && !errors.Is(err, store.ErrBusy) && !errors.Is(err, store.ErrChanged) {
+			return s, err
+		}
+		if err.Error() != last {
+			last = err.Error()
+			o.Log.Warn("waiting for the database", "error", last)
+		}
+		daemon.SdNotify(false, "STATUS=waiting for the database")
+		select {
+		case <-ctx.Done():
+			return nil, nil
 		case <-time.After(time.Second):
 		}
 	}

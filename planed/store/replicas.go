@@ -31,3 +31,11 @@ type Replicas interface {
 	// SweepShared removes the records that have expired.
 	SweepShared(ctx context.Context, now time.Time) error
 }
+
+type urgent struct{}
+
+// Urgent marks the few small calls without which a replica cannot answer checks. They do not wait behind lists.
+func Urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgent{}, true) }
+
+// IsUrgent reports whether Urgent has marked the context.
+func IsUrgent(ctx context.Context) bool { return ctx.Value(urgent{}) != nil }

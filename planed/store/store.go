@@ -373,7 +373,7 @@ type Store interface {
 	Material
 	Auditor
 	Maintenance
-	Ping(ctx context.Context) error // see Replicas
+	Replicas
 }
 
 // Backup is a store opened from a backup file during a restore.

@@ -124,7 +124,7 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.validate
 	few := c.Copy()
-	few.MaxConns, few.MinConns, few.MinIdleConns = 2, 0, 0
+	few.MaxConns, few.MinConns, few.MinIdleConns = 3, 0, 0
 	if s.pool, err = pgxpool.NewWithConfig(context.Background(), c); err != nil {
 		return nil, err
 	}

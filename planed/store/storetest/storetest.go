@@ -78,6 +78,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"OldAuditEntriesCanBeRemoved", auditPrune},
 		{"ParallelChecksAreAllStored", manyAtOnce},
 		{"Backup", backup},
+		{"OneWriterChangesSharedRecord", sharedRecords},
 		{"UsesOfGateTokenAreCounted", gateUses},
 		{"StateAndEventsAreStoredTogether", steering},
 		{"FetchingMaterialNeedsWorkingCredential", materialStandings},

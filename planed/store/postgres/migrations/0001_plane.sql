@@ -108,4 +108,4 @@ CREATE TABLE used (
 
 -- These two tables belong to the running replicas. Backups do not contain them.
 CREATE TABLE report (kind text, replica text, at bigint NOT NULL, value bytea NOT NULL, PRIMARY KEY (kind, replica)) WITH (fillfactor = 50);
-CREATE TABLE shared (name text PRIMARY KEY, revision bigint NOT NULL, value bytea NOT NULL, expires bigint NOT NULL) WITH (fillfactor = 50);
+CREATE TABLE shared (name bytea PRIMARY KEY, revision bigint NOT NULL, value bytea NOT NULL, expires bigint NOT NULL) WITH (fillfactor = 50);

@@ -1,0 +1,26 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+)
+
+// Lock keeps a second planed serve out of a directory. The lock of FileStore does the same, but a
+// replica does not open that file.
+func Lock(dir string) (unlock func() error, err error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	// Other errors mean that the file system cannot lock a directory.
+	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+		f.Close()
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica a data directory of its own")
+	}
+	return f.Close, nil
+}
