@@ -30,7 +30,7 @@ const lot = 10_000
 type bench struct {
 	bin, dir, data     string
 	machines, planePID int
-	short              bool
+	short, cold        bool
 }
 
 func main() {
@@ -39,6 +39,7 @@ func main() {
 	flag.IntVar(&b.machines, "machines", 2*lot, "number of machines: a multiple of 10000, at least 20000")
 	keep := flag.String("keep", "", "keep the generated store in this directory, and use a copy of it in later runs")
 	flag.BoolVar(&b.short, "short", false, "skip the commands that read the whole store")
+	flag.BoolVar(&b.cold, "cold", false, "remove the store from the page cache before the start")
 	flag.Parse()
 	if b.machines < 2*lot || b.machines%lot != 0 {
 		log.Fatal("-machines must be a multiple of 10000, at least 20000")
@@ -65,6 +66,11 @@ func (b *bench) run(keep string) (err error) {
 	}
 	if err := b.prepareStore(keep); err != nil {
 		return err
+	}
+	if b.cold {
+		if err := quietly(exec.Command("dd", "if="+filepath.Join(b.data, datadir.FileStore), "iflag=nocache", "count=0")); err != nil {
+			return err
+		}
 	}
 	fmt.Printf("%d machines\n", b.machines)
 	if err := b.serve(addr, plane); err != nil || b.short {

@@ -33,7 +33,7 @@ func (a *auditTimes) note(seq uint64, at time.Time) {
 	}
 }
 
-// noteRecord is the callback for survey.record. It parses only the start of an audit entry. This is safe
+// noteRecord takes each record of a survey. It parses only the start of an audit entry. This is safe
 // because the entry's hash depends on the field order, so that order never changes.
 func (a *auditTimes) noteRecord(bucket string, value []byte) {
 	if bucket != string(bucketAudit) {

@@ -137,7 +137,14 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
-	times := new(auditTimes)
+	s := &Store{path: path, opts: opts, times: new(auditTimes), head: audit.Genesis,
+		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
+		auditChanged: make(chan struct{})}
+	s.Ledger = ledger.New(backend{s})
+	for i := range s.shards {
+		s.shards[i].at = map[key]uint32{}
+	}
+	rows := &loader{store: s, used: slotSet{}}
 	st, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && opts.Create:
@@ -146,7 +153,7 @@ func Open(path string, opts Options) (*Store, error) {
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("cannot open the store: %s is not a regular file", path)
 	case st.Size() > 0 || !opts.Create:
-		if err := (&survey{record: times.noteRecord}).closedFile(path); err != nil {
+		if err := rows.read(); err != nil {
 			return nil, err
 		}
 	}
@@ -157,12 +164,10 @@ func Open(path string, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{path: path, opts: opts, db: db, times: times, head: audit.Genesis,
-		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
-		auditChanged: make(chan struct{})}
-	s.Ledger = ledger.New(backend{s})
-	for i := range s.shards {
-		s.shards[i].at = map[key]uint32{}
+	s.db = db
+	if err := db.View(rows.unchanged); err != nil {
+		db.Close()
+		return nil, err
 	}
 	if err := s.prepare(opts.Create); err != nil {
 		db.Close()
@@ -175,7 +180,7 @@ func Open(path string, opts Options) (*Store, error) {
 		}
 		return nil, err
 	}
-	if err := s.load(); err != nil {
+	if err := s.load(rows); err != nil {
 		db.Close()
 		return nil, &store.DamagedError{Path: path, Problem: err.Error()}
 	}
@@ -239,8 +244,8 @@ func (s *Store) hasBuckets(names ...[]byte) (all bool) {
 	return all
 }
 
-// load builds the in-memory state from the file.
-func (s *Store) load() (err error) {
+// load builds the rest of the in-memory state from the file.
+func (s *Store) load(rows *loader) (err error) {
 	// An unreadable part of a mapped file causes a memory fault.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -266,7 +271,7 @@ func (s *Store) load() (err error) {
 			s.entries.Store(entries)
 			s.logged.Store(size)
 		}
-		if err := s.loadMachines(t); err != nil {
+		if err := rows.finish(t); err != nil {
 			return err
 		}
 		if err := s.waiting.load(t); err != nil {
@@ -283,41 +288,6 @@ func (s *Store) load() (err error) {
 		}
 		return ledger.CheckPeople(s.reader(t))
 	})
-}
-
-// loadMachines reads the rows and the times of their last checks.
-func (s *Store) loadMachines(t *bbolt.Tx) error {
-	var pages []*page
-	used := slotSet{}
-	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
-		r, slot, err := ledger.DecodeMachine(string(k), v)
-		if err != nil {
-			return err
-		}
-		for n := len(pages); n <= int(slot/perPage); n++ {
-			pages = append(pages, &page{})
-			pages[n].decode(t.Bucket(bucketSeen).Get(pageKey(n)))
-		}
-		// Check times are flushed only every few seconds, so a crash can lose a machine's first check. If the
-		// machine has used its credential but no check is recorded, use the later of two times: when the
-		// credential was issued, and when the plane was last known to be running.
-		if r.Credential.Proven {
-			pages[slot/perPage].at[slot%perPage].CompareAndSwap(0, max(r.IssuedAt.UnixMicro(), s.epochs.now.Alive.UnixMicro()))
-		}
-		used.add(slot)
-		s.next = max(s.next, slot+1)
-		s.warm(r, slot)
-		s.count(r, 1)
-		return nil
-	})
-	for slot := range s.next {
-		if !used.has(slot) {
-			s.free = append(s.free, slot)
-			pages[slot/perPage].at[slot%perPage].Store(0) // the slot may still hold a time from its previous row
-		}
-	}
-	s.pages.Store(&pages)
-	return err
 }
 
 func (s *Store) count(r *machine.Row, n int64) {

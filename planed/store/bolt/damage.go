@@ -90,7 +90,7 @@ func chains(path string, r *store.Remains, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := survey{
 		gap: func(bucket string) { r.LostEnd = r.LostEnd || bucket == string(bucketAudit) },
-		record: func(bucket string, value []byte) {
+		record: func(bucket string, _, value []byte) {
 			if bucket != string(bucketAudit) {
 				return
 			}

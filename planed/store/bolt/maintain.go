@@ -1,7 +1,6 @@
 package bolt
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -171,26 +170,29 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 	s.Expire(ctx, now)
 }
 
-func (s *Store) forgotten(t *tx, now time.Time) ([]string, error) {
-	var gone []string
-	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
-		// Most rows are not deleted, and decoding them all would take the writer
-		// too long.
-		if !bytes.Contains(v, []byte(`"deleted_at"`)) {
-			return nil
+// forgotten returns the tombstones that are old enough to drop. It finds the candidates in memory,
+// because reading all rows would hold up the writer.
+func (s *Store) forgotten(t *tx, now time.Time) (gone []string, err error) {
+	old := func(at time.Time) bool { return now.Sub(at) > s.opts.TombstonesFor }
+	var silent []string
+	for i := 0; i < shards && s.tombstones.Load() > 0; i++ {
+		sh := &s.shards[i]
+		sh.mu.Lock()
+		for k, at := range sh.at {
+			if h := &sh.slabs[at/perSlab][at%perSlab]; h.Credential.Deleted && old(s.lastHeard(h.index)) {
+				silent = append(silent, idOf(k))
+			}
 		}
-		r, index, err := ledger.DecodeMachine(string(k), v)
-		if err != nil || r.Deleted == nil {
-			return err
+		sh.mu.Unlock()
+	}
+	for _, id := range silent {
+		r, _, err := ledger.DecodeMachine(id, t.Bucket(bucketMachine).Get([]byte(id)))
+		if err != nil {
+			return nil, err
 		}
-		last := r.Deleted.At
-		if seen := s.lastHeard(index); seen.After(last) {
-			last = seen
+		if old(r.Deleted.At) {
+			gone = append(gone, id)
 		}
-		if now.Sub(last) > s.opts.TombstonesFor {
-			gone = append(gone, r.ID)
-		}
-		return nil
-	})
-	return gone, err
+	}
+	return gone, nil
 }

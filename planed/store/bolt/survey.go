@@ -2,6 +2,7 @@ package bolt
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/fnv"
@@ -41,10 +42,15 @@ type survey struct {
 	file           io.ReaderAt
 	size, pageSize uint64 // in bytes
 	// The survey calls record for each readable value, and gap for each unreadable part. Either can be nil.
-	record func(bucket string, value []byte)
+	record func(bucket string, key, value []byte)
 	gap    func(bucket string)
+	// With inFileOrder, the records do not come in the order of their keys. This is much faster on a
+	// cold disk, and needs about 100 bytes of memory for each page.
+	inFileOrder bool
+	later       []*postponed
 
 	problem    string           // the first problem found, or ""
+	commit     uint64           // the number of the last transaction in the file
 	lostHeader bool             // one of the two meta pages is unreadable, possibly the newer one
 	taken      []bool           // by page number
 	buffers    [maxDepth][]byte // one for each level of the tree
@@ -55,6 +61,9 @@ type subtree struct {
 	name  string // "" for the list of buckets
 	last  []byte // the most recent leaf key
 	floor []byte // the most recent branch key, a lower bound for the keys that follow
+
+	leafDepth int        // the depth of the first leaf, or 0 before it is read
+	open      *postponed // the postponed leaf whose ceiling is the next branch key
 }
 
 func (s *survey) found(format string, args ...any) {
@@ -74,7 +83,9 @@ func (s *survey) run() {
 		s.found("it has only %d of %d bytes", s.size, pages*s.pageSize)
 	}
 	s.taken = make([]bool, min(pages, s.size/s.pageSize))
+	s.commit = u64(meta[48:])
 	s.walk(&subtree{}, root, 0)
+	s.sweep()
 	if freelist != noFreelist && !s.takeFree(s.page(freelist, 0)) {
 		s.found("the list of free pages is wrong")
 	}
@@ -180,13 +191,16 @@ func (s *survey) branch(t *subtree, page []byte, depth int) bool {
 			return false
 		}
 		t.floor = append(t.floor[:0], e[start:end]...)
-		s.walk(t, u64(e[8:]), depth+1)
+		if child := u64(e[8:]); !s.postpone(t, child, depth+1) {
+			s.walk(t, child, depth+1)
+		}
 	}
 	return ok && count > 0
 }
 
 func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 	count, ok := elements(page, leafPage)
+	t.leafDepth = cmp.Or(t.leafDepth, depth)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
 		start := u32(e[4:])
@@ -202,7 +216,7 @@ func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 		case t.name == "":
 			return false
 		case s.record != nil:
-			s.record(t.name, value)
+			s.record(t.name, t.last, value)
 		}
 	}
 	return ok

@@ -27,10 +27,11 @@ import (
 
 // Index is safe for concurrent use. The zero value is empty.
 type Index struct {
-	mu     sync.RWMutex
-	blocks []*block
-	home   []*block // by slot: the block that has the entry, or nil
-	terms  dictionary
+	mu      sync.RWMutex
+	blocks  []*block
+	home    []*block // by slot: the block that has the entry, or nil
+	terms   dictionary
+	filling bool // Fill is running, so the entries are not sorted yet
 }
 
 // Put adds, updates or removes the entry of a row. slot is a small number that belongs to this
@@ -63,12 +64,17 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 }
 
 func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
+	e := entry{slot: slot, traits: r.Traits(), hasBlockers: len(r.Told.Blockers) > 0}
+	copy(e.id[:], r.ID)
+	if x.filling {
+		x.append(e, r.Name, terms)
+		return
+	}
 	n, i := x.seek(wire.MachinePlace{Name: r.Name, ID: r.ID})
 	if len(x.blocks) == 0 {
 		x.blocks = []*block{{}}
 	}
-	b, e := x.blocks[n], entry{slot: slot, traits: r.Traits(), hasBlockers: len(r.Told.Blockers) > 0}
-	copy(e.id[:], r.ID)
+	b := x.blocks[n]
 	b.insert(i, e, r.Name, terms)
 	x.home[slot] = b
 	if len(b.entries) > maxBlock {

@@ -27,7 +27,7 @@ func seldom[T any](r *rand.Rand, from ...T) (v T) {
 }
 
 func randomRow(r *rand.Rand, id string) *machine.Row {
-	row := &machine.Row{ID: id, Name: pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900))), Owner: pick(r, "dana", "mo"),
+	row := &machine.Row{ID: id, Name: pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900)), fmt.Sprint("web-with-a-long-name", r.IntN(900))), Owner: pick(r, "dana", "mo"),
 		Labels:         map[string]string{pick(r, "env", "tier"): pick(r, "", "prod"), "rack": fmt.Sprint(r.IntN(3000))},
 		LastCheck:      pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
 		CloneSuspected: seldom(r, true), Deleted: seldom(r, &machine.Deleted{})}
@@ -49,10 +49,12 @@ func TestIndexAgreesWithRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var x Index
 	rows := make([]*machine.Row, 2*blocksPerLock*maxBlock)
-	for slot := range rows {
-		rows[slot] = randomRow(r, wire.NewMachineID())
-		x.Put(rows[slot], uint32(slot))
-	}
+	x.Fill(func() {
+		for slot := range rows {
+			rows[slot] = randomRow(r, wire.NewMachineID())
+			x.Put(rows[slot], uint32(slot))
+		}
+	})
 	for range 100 {
 		for range 50 {
 			slot := r.IntN(len(rows))

@@ -1,0 +1,133 @@
+package bolt
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"sync"
+
+	"go.etcd.io/bbolt"
+
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// loader puts the machines into memory during the survey, so that a start reads the file only once.
+// Several goroutines decode the rows. The result is valid only if the survey finds no damage, and if no
+// other process writes the file before the store has its exclusive lock.
+type loader struct {
+	store  *Store
+	commit uint64 // survey.commit, or 0 for a new file
+
+	mu sync.Mutex
+	// Until finish runs, pages holds the time of issue of each credential that was used.
+	pages []*page
+	used  slotSet
+	err   error // of a row that cannot be decoded
+}
+
+// rowBatch holds copies of records, because a survey reuses its buffers.
+type rowBatch struct {
+	ids  []string
+	ends []int // of each record in data
+	data []byte
+}
+
+const rowBatchBytes = 64 << 10
+
+// read surveys the file and loads its machines.
+func (l *loader) read() (err error) {
+	s, workers := l.store, min(runtime.GOMAXPROCS(0), 4)
+	full, empty := make(chan *rowBatch, 4*workers), make(chan *rowBatch, 4*workers)
+	for range cap(empty) {
+		empty <- &rowBatch{}
+	}
+	b := <-empty
+	pass := survey{inFileOrder: !s.opts.Unloaded, record: func(bucket string, key, value []byte) {
+		if s.times.noteRecord(bucket, value); bucket != string(bucketMachine) {
+			return
+		}
+		b.data = append(b.data, value...)
+		b.ids, b.ends = append(b.ids, string(key)), append(b.ends, len(b.data))
+		if len(b.data) >= rowBatchBytes {
+			full <- b
+			b = <-empty
+		}
+	}}
+	s.listed.Fill(func() {
+		var wg sync.WaitGroup
+		for range workers {
+			wg.Go(func() {
+				for b := range full {
+					l.decode(b)
+					*b = rowBatch{b.ids[:0], b.ends[:0], b.data[:0]}
+					empty <- b
+				}
+			})
+		}
+		err = pass.closedFile(s.path)
+		full <- b
+		close(full)
+		wg.Wait()
+	})
+	l.commit = pass.commit
+	return err
+}
+
+func (l *loader) decode(b *rowBatch) {
+	rows, slots := make([]*machine.Row, len(b.ids)), make([]uint32, len(b.ids))
+	var err error
+	for i, start := 0, 0; i < len(rows) && err == nil; i, start = i+1, b.ends[i] {
+		rows[i], slots[i], err = ledger.DecodeMachine(b.ids[i], b.data[start:b.ends[i]])
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.err = cmp.Or(l.err, err); l.err != nil {
+		return
+	}
+	for i, r := range rows {
+		s, slot := l.store, slots[i]
+		for len(l.pages) <= int(slot/perPage) {
+			l.pages = append(l.pages, &page{})
+		}
+		if r.Credential.Proven {
+			l.pages[slot/perPage].at[slot%perPage].Store(r.IssuedAt.UnixMicro())
+		}
+		l.used.add(slot)
+		s.next = max(s.next, slot+1)
+		s.warm(r, slot)
+		s.count(r, 1)
+	}
+}
+
+// unchanged returns an error if the file was written after the survey.
+func (l *loader) unchanged(t *bbolt.Tx) error {
+	if l.commit != 0 && l.commit != uint64(t.ID()) {
+		return fmt.Errorf("cannot open the store: another process uses %s", l.store.path)
+	}
+	return nil
+}
+
+// finish adds the times of the last checks, and finds the free slots.
+func (l *loader) finish(t *bbolt.Tx) error {
+	s := l.store
+	var stored *page
+	for slot := range s.next {
+		if slot%perPage == 0 {
+			stored = &page{}
+			stored.decode(t.Bucket(bucketSeen).Get(pageKey(int(slot / perPage))))
+		}
+		switch at, seen := &l.pages[slot/perPage].at[slot%perPage], stored.at[slot%perPage].Load(); {
+		case !l.used.has(slot):
+			s.free = append(s.free, slot)
+		case seen != 0:
+			at.Store(seen)
+		case at.Load() != 0:
+			// A crash has lost the machine's first check. Use the later of two times: when the credential
+			// was issued, and when the plane was last known to be running.
+			at.Store(max(at.Load(), s.epochs.now.Alive.UnixMicro()))
+		}
+	}
+	s.pages.Store(new(l.pages))
+	return l.err
+}
