@@ -33,7 +33,11 @@ type rowBatch struct {
 	data []byte
 }
 
-const rowBatchBytes = 64 << 10
+const (
+	rowBatchBytes = 64 << 10
+	// maxSlot keeps a damaged row from using up the memory. No host can serve this many machines from one file.
+	maxSlot = 1 << 27
+)
 
 // read surveys the file and loads its machines.
 func (l *loader) read() (err error) {
@@ -87,6 +91,10 @@ func (l *loader) decode(b *rowBatch) {
 	}
 	for i, r := range rows {
 		s, slot := l.store, slots[i]
+		if slot > maxSlot {
+			l.err = fmt.Errorf("the record of %q has the impossible index %d", r.ID, slot)
+			return
+		}
 		for len(l.pages) <= int(slot/perPage) {
 			l.pages = append(l.pages, &page{})
 		}

@@ -43,11 +43,11 @@ func (x *Index) Fill(putAll func()) {
 
 // append adds an entry after all others, and returns its block.
 func (x *Index) append(e entry, name string, terms []term) *block {
-	b := &block{}
-	if n := len(x.blocks); n > 0 {
-		b = x.blocks[n-1]
+	if len(x.blocks) == 0 {
+		x.blocks = []*block{{}}
 	}
-	if len(b.entries)%maxBlock == 0 { // the new block probably needs as much room as the previous one
+	b := x.blocks[len(x.blocks)-1]
+	if len(b.entries) == maxBlock { // the new block probably needs as much room as the previous one
 		b = &block{make([]entry, 0, maxBlock), make([]byte, 0, len(b.names)), make([]term, 0, len(b.terms))}
 		x.blocks = append(x.blocks, b)
 	}
