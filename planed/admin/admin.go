@@ -127,6 +127,8 @@ const SchemaPruned = "fleet.audit-pruned/v1"
 // Service is what a running plane offers to its administrator.
 type Service interface {
 	Status(ctx context.Context) (Status, error)
+	// Pause makes the plane release its store, and answer 503 until planed migrate ends.
+	Pause(ctx context.Context) error
 	Maintenance
 }
 
@@ -189,6 +191,7 @@ func Handler(s Service) http.Handler {
 		v, err := s.Check(r.Context())
 		answer(w, v, err)
 	})
+	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) { answer(w, struct{}{}, s.Pause(r.Context())) })
 	mux.HandleFunc("GET /backup", stream(s.Backup))
 	mux.HandleFunc("GET /audit", stream(s.ExportAudit))
 	mux.HandleFunc("POST /audit/prune", func(w http.ResponseWriter, r *http.Request) {
@@ -327,6 +330,16 @@ func get[T any](ctx context.Context, c *Client, method, path string) (v T, err e
 // Status returns the status of the plane.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	return get[Status](ctx, c, "GET", "/status")
+}
+
+// Pause implements Service.
+func (c *Client) Pause(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if _, err := get[struct{}](ctx, c, "POST", "/pause"); err != nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "the running planed does not pause; it may be too old").WithHint("restart or stop planed, and run this command again")
+	}
+	return nil
 }
 
 // Check verifies the store.

@@ -42,6 +42,7 @@ func App(version string) *command.App {
 			auditCommand(),
 			backupCommand(),
 			restoreCommand(),
+			migrateCommand(),
 			recoverCommand(),
 			caCommand(),
 			{

@@ -255,7 +255,10 @@ which is the file of serve --audit-sink or the output of fleet audit --jsonl. It
 the machines that cannot reconnect by themselves. If you have no such copy, accept the risk
 with --accept-lost-deletions.
 
-The previous store is kept in the data directory as ` + restore.FormerFile + `.`,
+The previous store is kept in the data directory as ` + restore.FormerFile + `.
+
+A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
+store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			&cli.StringFlag{Name: "replay-audit", Usage: "apply later deletions and locks from `FILE`, a copy of the audit log"},
 			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
@@ -315,6 +318,15 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	}
 	if r.Former != "" {
 		line("previous", "%s", r.Former)
+	}
+	switch r.Database {
+	case restore.DatabaseRetired:
+		line("database", "PostgreSQL keeps its data, but no replica serves it again")
+	case restore.DatabaseUnusable:
+		line("database", "cannot use it; if it returns, drop it before a replica starts")
+	}
+	if r.Database != "" {
+		line("next", "the store is a file now; for replicas, move it to a new database with planed migrate --from")
 	}
 	if audit != "" {
 		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)

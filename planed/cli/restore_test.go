@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/pgtest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -56,7 +57,19 @@ func (p *plane) auditCopy(c *planeclient.Client, name string) string {
 // deleted and locked. Machines that rotated once since the backup return by
 // themselves. Those that cannot return are listed.
 func TestRestoreAppliesLaterDeletionsAndLocks(t *testing.T) { // R21, R23
-	p := newPlane(t)
+	t.Run("file", func(t *testing.T) { restoreAndReplay(t, newPlane(t)) })
+	t.Run("postgres", func(t *testing.T) {
+		p := newPlane(t)
+		db := pgtest.NewDatabase(t)
+		p.migrate("--from", p.dsnFile(db.DSN()))
+		restoreAndReplay(t, p)
+		if state, err := db.SQL("SELECT state FROM plane"); err != nil || strings.TrimSpace(state) != "left" {
+			t.Errorf("replicas can still use the previous database: %q, %v", state, err)
+		}
+	})
+}
+
+func restoreAndReplay(t *testing.T, p *plane) {
 	owner := p.owner()
 	boxes := map[string]*box{}
 	for _, name := range []string{"stays", "deleted", "rotated", "twice"} {

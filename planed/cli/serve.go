@@ -203,10 +203,12 @@ func runServe(ctx context.Context, o *server.Options) error {
 		}
 	}
 	s, err := server.Await(ctx, o)
-	if s == nil {
-		return err
+	for ; s != nil; s = s.Resume(ctx) {
+		if err := s.Run(ctx, hup); !errors.Is(err, server.ErrPaused) {
+			return err
+		}
 	}
-	return s.Run(ctx, hup)
+	return err
 }
 
 // mtlsURL checks the value of --mtls-url. The plane's certificate must cover the URL's host.

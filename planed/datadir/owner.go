@@ -1,7 +1,9 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -62,4 +64,21 @@ func give(path string, uid, gid int) error {
 		return err
 	}
 	return f.Chown(uid, gid)
+}
+
+// BecomeOwner makes a process of the root user continue as the owner of dir. Unlike KeepOwner, it leaves no file
+// of root behind if the process is killed. The process also reads files and reaches a database as the plane will.
+func BecomeOwner(dir string) error {
+	st, err := os.Stat(dir)
+	if os.Geteuid() != 0 || err != nil {
+		return nil
+	}
+	owner, ok := st.Sys().(*syscall.Stat_t)
+	if !ok || owner.Uid == 0 {
+		return nil
+	}
+	if err := cmp.Or(syscall.Setgroups(nil), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid))); err != nil {
+		return fmt.Errorf("cannot act as the owner of %s: %w", dir, err)
+	}
+	return nil
 }

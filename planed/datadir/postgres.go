@@ -6,7 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
@@ -97,4 +101,37 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 		return nil, f.WithHint("wait for planed migrate, or run it again")
 	}
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
+}
+
+// Connect prepares the connections to a database for the plane in dir.
+func Connect(dir, dsnFile string) (*postgres.Database, error) {
+	p, err := Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	dsn, err := postgres.ReadDSN(dsnFile)
+	if err != nil {
+		return nil, err
+	}
+	return postgres.Connect(dsn, p.Origin())
+}
+
+// fileMoveLock is locked while planed migrate runs. A paused plane waits for this lock, so it also notices a
+// planed migrate that was killed.
+const fileMoveLock = "migrate.lock"
+
+// LockMove takes the lock of planed migrate. It waits a moment, because a paused plane tests the lock.
+func LockMove(dir string) (unlock func(), err error) {
+	f, err := os.OpenFile(filepath.Join(dir, fileMoveLock), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
+	}
+	for range 20 {
+		if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+			return func() { f.Close() }, nil
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	f.Close()
+	return nil, fault.New(fault.Refused, wire.CodeConflict, "planed migrate is already running in %s", dir)
 }

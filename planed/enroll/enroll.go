@@ -36,8 +36,8 @@
 //     disappear while the person approves it. A person can only look at a request if they have its
 //     code, so an attacker cannot keep many requests in this way.
 //
-// The table is the only thing that strangers can fill. A store writes it to the disk at most every
-// few seconds, and not for every request.
+// The table is the only thing that strangers can fill. A store limits how often it writes the table, and
+// no request waits for the disk.
 //
 // # What the answer to a code reveals
 //

@@ -19,7 +19,7 @@ package machine
 // restart. The old line then continues twice, with the new line in between. A
 // person who investigates this finds only one machine.
 //
-// Lines are kept in memory only. After a restart, the plane recognizes the lines
+// A store may keep Lines in memory only. After a restart, the plane recognizes the lines
 // again within a few checks.
 type Lines struct {
 	latest, other line
@@ -69,7 +69,7 @@ func sum[T string | []byte](s T) uint64 {
 }
 
 // Sequence remembers the number of a machine's last check in its current run of
-// agentd. It is kept in memory only.
+// agentd. A store may keep it in memory only.
 type Sequence struct {
 	run  uint64 // hash of the run's instance ID
 	seq  uint64 // number of the last check that was not late

@@ -70,6 +70,8 @@ type Report struct {
 	Enrollments int       `json:"void_enrolments"`
 	Orders      int       `json:"void_orders"`
 	Former      string    `json:"former"` // path of the previous store; empty if there was none
+	// Database says what happened to the PostgreSQL database, if the plane had one.
+	Database string `json:"database,omitempty"`
 }
 
 // Replayed describes the changes that were applied from the copy of the audit log.
@@ -115,6 +117,11 @@ const actor = "local:restore"
 
 // Run restores a backup. If it returns an error, the store is unchanged.
 func Run(ctx context.Context, o Options) (*Report, error) {
+	release, err := datadir.Lock(o.Dir) // a replica holds no lock on the file
+	if err != nil {
+		return nil, fault.Of(err).WithHint("stop planed first")
+	}
+	defer release()
 	unlock, err := idle(o.Dir)
 	if err != nil {
 		return nil, err
@@ -128,7 +135,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if err := o.change(ctx, tmp, r); err != nil {
 		return nil, err
 	}
-	return r, o.place(tmp, r)
+	return r, o.place(ctx, tmp, r)
 }
 
 // idle locks the store, so that no plane can use it until the returned function is called. It also works if the
@@ -255,7 +262,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 }
 
 // place moves the restored copy into place. It keeps the previous store as FormerFile.
-func (o Options) place(tmp string, r *Report) error {
+func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 	f, err := os.OpenFile(tmp, os.O_RDWR, 0)
 	if err == nil {
 		err = errors.Join(f.Sync(), f.Close())
@@ -280,8 +287,14 @@ func (o Options) place(tmp string, r *Report) error {
 		}
 		r.Former = former
 	}
+	if err := o.retire(ctx, r); err != nil {
+		return err
+	}
 	if err := os.Rename(tmp, path); err != nil {
 		return fmt.Errorf("cannot install the new store: %w", err)
 	}
-	return durable.SyncDir(o.Dir)
+	if err := durable.SyncDir(o.Dir); err != nil {
+		return err
+	}
+	return datadir.SetDSNFile(o.Dir, "")
 }

@@ -130,7 +130,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 		}
 		return nil, nil
 	}
-	l, err := listenTCP(o.MTLSListen, "--mtls-listen")
+	l, err := s.listenKept(o.MTLSListen, "--mtls-listen")
 	if err != nil {
 		return nil, err
 	}

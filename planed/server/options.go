@@ -1,6 +1,7 @@
 package server
 
 import (
+	"net"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -33,4 +34,6 @@ type Options struct {
 	Notify          string // path of the notification program; empty: none
 	Version         string
 	Log             hclog.Logger
+
+	kept map[string]net.Listener // the sockets of a paused plane, by address
 }

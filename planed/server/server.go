@@ -41,6 +41,7 @@ import (
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/postgres"
 	"fleet.example/fleet/planed/web"
 )
 
@@ -80,6 +81,10 @@ type Server struct {
 	serving   []func() error // one function per listener
 	ended     chan error     // errors of servers that ended while the plane was running
 	wg        sync.WaitGroup
+
+	sockets map[string]net.Listener // the listeners for machines and people, by address
+	pausing sync.Once
+	relieve func() // ends the stand-in of a paused plane
 }
 
 // certificates provides the certificate chain of the server.
@@ -116,7 +121,7 @@ func (f *fileCert) Certificate() (*tls.Certificate, error) { return f.current.Lo
 // Start opens everything that a plane needs. If it returns an error, nothing stays
 // open.
 func Start(o *Options) (_ *Server, err error) {
-	s := &Server{opts: o, started: time.Now(), ended: make(chan error, 4+len(o.Listen))}
+	s := &Server{opts: o, started: time.Now(), ended: make(chan error, 4+len(o.Listen)), sockets: map[string]net.Listener{}}
 	defer reportStart(o.Log)()
 	defer func() {
 		if err == nil {
@@ -169,6 +174,9 @@ func Start(o *Options) (_ *Server, err error) {
 		}
 	}
 	s.openPacer()
+	if shared, ok := s.store.(*postgres.Store); ok {
+		shared.SetPolicy(o.Policy)
+	}
 	if err = s.openMaterial(); err != nil {
 		return nil, err
 	}
@@ -291,7 +299,7 @@ func (s *Server) listen(mtls net.Listener) error {
 		s.replica.tickets.Use(s.public.TLSConfig) // the listener for mutual TLS resumes no sessions
 	}
 	for _, addr := range o.Listen {
-		l, err := listenTCP(addr, "--listen")
+		l, err := s.listenKept(addr, "--listen")
 		if err != nil {
 			return err
 		}
@@ -389,14 +397,20 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 
 	err := s.attend(ctx, hup)
 
-	daemon.SdNotify(false, daemon.SdNotifyStopping)
+	if errors.Is(err, ErrPaused) {
+		s.standIn()
+	} else {
+		daemon.SdNotify(false, daemon.SdNotifyStopping)
+	}
 	s.api.Drain()
 	o.Log.Info("draining")
 	if err == nil && o.DrainDelay > 0 { // serve until the balancer has noticed
 		s.public.SetKeepAlivesEnabled(false)
 		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
 		defer cancel()
-		err = s.attend(delay, hup)
+		if err = s.attend(delay, hup); errors.Is(err, ErrPaused) {
+			err = nil // the plane stops anyway
+		}
 	}
 	drain, cancel := context.WithTimeout(context.Background(), drainFor)
 	defer cancel()
@@ -444,6 +458,9 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 		case <-ctx.Done():
 			return nil
 		case err := <-s.ended:
+			if errors.Is(err, ErrPaused) {
+				return err
+			}
 			return fmt.Errorf("cannot serve: %s", redact.Addresses(err.Error()))
 		case <-hup:
 			s.reload()

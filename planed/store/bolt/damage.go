@@ -18,6 +18,9 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
+// ErrInUse is the error for a file that another process has open. The path follows its text.
+var ErrInUse = errors.New("another process uses")
+
 // openFile opens the file with bbolt and explains its errors.
 func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly})
@@ -25,7 +28,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	case err == nil:
 		return db, nil
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return nil, fmt.Errorf("cannot open the store: another process uses %s", path)
+		return nil, fmt.Errorf("cannot open the store: %w %s", ErrInUse, path)
 	case errors.Is(err, bolterrors.ErrVersionMismatch):
 		return nil, &store.NewerError{Path: path, Has: formatPruned + 1, Max: formatPruned}
 	case !readOnly || errors.As(err, new(syscall.Errno)):

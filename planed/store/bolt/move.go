@@ -31,13 +31,20 @@ func FenceOf(path string) (token string, err error) {
 		return "", err
 	}
 	defer db.Close()
-	err = db.View(func(t *bbolt.Tx) error {
+	return tokenOf(db), nil
+}
+
+// Token is like FenceOf, for an open store.
+func (s *Store) Token() string { return tokenOf(s.db) }
+
+func tokenOf(db *bbolt.DB) (token string) {
+	db.View(func(t *bbolt.Tx) error {
 		if meta := t.Bucket(bucketMeta); meta != nil {
 			token = string(meta.Get(metaFence))
 		}
 		return nil
 	})
-	return token, err
+	return token
 }
 
 // Fence fences the file with a token. The empty token removes the fence.

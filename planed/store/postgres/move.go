@@ -80,11 +80,11 @@ func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
 	return p.Status, err
 }
 
-// Serving reports whether a replica writes heartbeats. It watches them for up to two seconds.
+// Serving reports whether a replica writes heartbeats. It watches them for up to five seconds.
 func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
 	err = d.s.run(ctx, reading, func(t *tx) error {
 		first, clock := t.readEpoch()
-		for n := 0; n < int(outageAfter/beatEvery) && !first.over(clock) && !serving; n++ {
+		for n := 0; n < int(answerFor/beatEvery) && clock-first.beat < time.Minute.Microseconds() && !serving; n++ {
 			time.Sleep(beatEvery)
 			e, _ := t.readEpoch()
 			serving = e.beat != first.beat

@@ -36,6 +36,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
@@ -67,6 +68,7 @@ type Store struct {
 	visits   *line[*visit]
 	updates  *line[func(*tx) error]
 	requests *line[*enroll.Waiting]
+	networks networks
 	uses     uses
 	status   status
 
@@ -79,11 +81,11 @@ var _ store.Store = (*Store)(nil)
 
 // ReadDSN reads a connection string from a file that only its owner can read.
 func ReadDSN(file string) (secret.Text, error) {
-	b, err := durable.ReadPrivate(file, 16<<10)
+	b, err := durable.ReadSecret(file, 16<<10)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
 	}
-	dsn := secret.Of(strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")))
+	dsn := secret.Of(strings.TrimSpace(string(textfile.Decode(b))))
 	if _, err := parseDSN(dsn); err != nil {
 		return secret.Text{}, fmt.Errorf("cannot use %s: %w", file, err)
 	}
@@ -152,6 +154,8 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	s.visits = startLine(work, &s.workers, pace{queue: 8192, group: 256, pause: pause}, s.visitAll)
 	s.updates = startLine(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
 	s.requests = startLine(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
+	s.networks.forget()
+	s.every(work, enroll.Life, s.networks.forget)
 	if !opts.Offline {
 		s.every(work, beatEvery, func() { s.beat(work) })
 		s.every(work, time.Second, func() { s.flushUses(work) }) // after a failure, the next run writes the same values

@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"context"
+	"crypto/rand"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -16,6 +18,30 @@ func requestValues(w *enroll.Waiting) args {
 		ledger.EncodeRequest(w.Request)}
 }
 
+// networks gives each network a random label, so that the database holds nothing that is derived from an address
+// (R18). The rate of requests limits the number of labels.
+type networks struct {
+	sync.Mutex
+	labels map[enroll.Network]enroll.Network
+}
+
+func (n *networks) label(from enroll.Network) enroll.Network {
+	n.Lock()
+	defer n.Unlock()
+	label, ok := n.labels[from]
+	if !ok {
+		rand.Read(label[:])
+		n.labels[from] = label
+	}
+	return label
+}
+
+func (n *networks) forget() {
+	n.Lock()
+	defer n.Unlock()
+	n.labels = map[enroll.Network]enroll.Network{}
+}
+
 // Enroll implements store.Enrollments. Strangers can call it, so a replica writes at most 400 requests per second,
 // over one connection and without the lock of the ledger.
 func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error {
@@ -23,6 +49,9 @@ func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request
 }
 
 func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) error {
+	for _, j := range group {
+		j.work.From = s.networks.label(j.work.From)
+	}
 	return s.run(ctx, writing, func(t *tx) error {
 		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 		t.exec(setCounter, ledger.Requests, 0) // the replicas take turns on this row

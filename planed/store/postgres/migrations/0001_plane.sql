@@ -89,7 +89,7 @@ CREATE TABLE request (
     code bytea PRIMARY KEY,
     installation bytea NOT NULL UNIQUE,
     poll bytea NOT NULL UNIQUE,
-    network bytea NOT NULL, -- a digest whose key only one replica has, in memory
+    network bytea NOT NULL, -- a random label that requests from one network share
     heard bigint NOT NULL,
     expires bigint NOT NULL,
     looked boolean NOT NULL DEFAULT false,

@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/migrate"
+)
+
+func migrateCommand() *command.Command {
+	return &command.Command{
+		Name: "migrate", Summary: "move the store of the plane to PostgreSQL, or back",
+		Help: `--from moves the store from the data directory to an empty database. --to moves it back, to
+the data directory of one replica.
+
+All records are copied, read again and compared, and the audit chain is verified. The old
+store stays, but no planed serves it again. A plane that runs in DIR answers 503 during the
+copy, and then continues with the new store. After an interruption, run the same command again.
+
+The plane reads FILE at every start, so keep it, with mode 0600. If root runs this command, it
+acts as the owner of DIR.`,
+		Flags: append(command.JSONFlags(false),
+			&cli.StringFlag{Name: "from", Usage: "move from the data directory `DIR` to PostgreSQL"},
+			&cli.StringFlag{Name: "to", Usage: "move from PostgreSQL to the data directory `DIR`"},
+			&cli.StringFlag{Name: "postgres-dsn-file", Usage: "read the connection string of the database from `FILE`"}),
+		Run: runMigrate,
+	}
+}
+
+func runMigrate(ctx context.Context, c *command.Call) error {
+	from, to, dsnFile := c.String("from"), c.String("to"), c.String("postgres-dsn-file")
+	switch {
+	case (from == "") == (to == ""):
+		return fault.Usagef("use either --from DIR or --to DIR")
+	case dsnFile == "":
+		return fault.Usagef("--postgres-dsn-file FILE is missing")
+	}
+	dir, err := filepath.Abs(from + to)
+	if err != nil {
+		return err
+	}
+	if err := datadir.BecomeOwner(dir); err != nil {
+		return err
+	}
+	move := migrate.ToPostgres
+	if to != "" {
+		move = migrate.ToFile
+	}
+	r, err := move(ctx, migrate.Options{Dir: dir, DSNFile: dsnFile, Pause: func(ctx context.Context) error {
+		client, err := running(dir)
+		if client == nil {
+			return err
+		}
+		return client.Pause(ctx)
+	}})
+	return c.Show(r, err, func() error {
+		if r.Head == nil {
+			c.Notef("An earlier run has copied and compared the records.")
+		} else {
+			printCounts(c.Stdout, r)
+		}
+		if to == "" {
+			c.Notef("The store is in PostgreSQL. planed serve --data %s uses it.", command.Quote(dir))
+		} else {
+			c.Notef("The store is in %s. Stop the other replicas, and remove --postgres-dsn-file from planed serve.", filepath.Join(dir, datadir.FileStore))
+		}
+		return nil
+	})
+}
+
+func printCounts(out *command.Text, r *migrate.Report) {
+	out.Printf("%-14s %10s %10s\n", "TABLE", "SOURCE", "TARGET")
+	for _, t := range r.Tables {
+		if t.Source > 0 {
+			out.Printf("%-14s %10d %10d\n", t.Table, t.Source, t.Target)
+		}
+	}
+	out.Printf("All records are equal. The audit chain is whole up to entry %d.\n", r.Head.Seq)
+}

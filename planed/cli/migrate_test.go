@@ -1,0 +1,177 @@
+package cli_test
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/contrib/released"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store/postgres"
+)
+
+func (p *plane) dsnFile(dsn string) string {
+	path := filepath.Join(p.dir, "postgres.dsn")
+	if err := os.WriteFile(path, []byte(dsn+"\n"), 0o600); err != nil {
+		p.t.Fatal(err)
+	}
+	return path
+}
+
+// migrate moves the store of a running plane, and waits until the plane serves again.
+func (p *plane) migrate(direction, dsnFile string) (stdout string) {
+	p.t.Helper()
+	starts := func() int { return strings.Count(p.log.String(), " serving: url=") }
+	before := starts()
+	stdout = wantExit(p.t, 0, "The store is in", "migrate", direction, p.dir, "--postgres-dsn-file", dsnFile)
+	p.until("the plane serves again", func() bool { return starts() > before })
+	return stdout
+}
+
+// wantExit runs planed, and requires an exit code and a text on standard error.
+func wantExit(t *testing.T, code int, text string, args ...string) (stdout string) {
+	t.Helper()
+	stdout, stderr, exit := planed(t, args...)
+	if exit != code || !strings.Contains(stderr, text) || strings.Contains(stdout+stderr, "hunter2") {
+		t.Fatalf("planed %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), exit, code, text, stdout, stderr)
+	}
+	return stdout
+}
+
+func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
+	db, p := pgtest.NewDatabase(t), newPlane(t)
+	owner, stays, deleted := p.owner(), p.newBox(), p.newBox()
+	for _, b := range []*box{stays, deleted} {
+		b.admit(owner, "")
+		b.mustCheck(running)
+	}
+	proxy := pgtest.NewProxy(t, db.Server.Addr)
+	dsn := p.dsnFile(db.DSN(proxy.Addr))
+
+	// killDuring stops a move at a statement, requires a 503 from the plane, and kills planed migrate.
+	killDuring := func(direction, statement string) {
+		reached, killed := make(chan struct{}), make(chan struct{})
+		reach := sync.OnceFunc(func() { close(reached) })
+		proxy.CutIf(func(toServer bool, data []byte) bool {
+			if toServer && bytes.Contains(data, []byte(statement)) {
+				reach()
+				<-killed
+			}
+			return false
+		})
+		defer close(killed)
+		cmd := exec.Command(binary(), "migrate", direction, p.dir, "--postgres-dsn-file", dsn)
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		defer cmd.Wait()
+		defer cmd.Process.Kill()
+		select {
+		case <-reached:
+		case <-time.After(2 * time.Minute):
+			t.Fatal("planed migrate did not send", statement)
+		}
+		p.until("the plane answers 503", func() bool {
+			status, body, err := stays.post(wire.PathCheck, stays.secret, running)
+			if errors.Is(err, syscall.ECONNREFUSED) || err == nil && status != http.StatusServiceUnavailable {
+				t.Fatal(status, err)
+			}
+			return bytes.Contains(body, []byte("moving to another store"))
+		})
+	}
+	killDuring("--from", "ANALYZE")
+	p.until("the plane continues with its file", func() bool {
+		status, _, _ := stays.post(wire.PathCheck, stays.secret, running)
+		return status == http.StatusOK
+	})
+	stays.rotated(2) // the next copy must have this change
+	if out := p.migrate("--from", dsn); !strings.Contains(strings.Join(strings.Fields(out), " "), "machine 2 2") {
+		t.Error(out)
+	}
+	stays.rotated(3)
+	if _, err := owner.Delete(t.Context(), deleted.id); err != nil {
+		t.Fatal(err)
+	}
+	wantExit(t, 0, "consistent", "check", "--data", p.dir)
+
+	killDuring("--to", "SELECT code, record FROM request")
+	p.migrate("--to", dsn)
+	stays.mustCheck(running)
+	if status, _, _ := deleted.check(running); status == http.StatusOK {
+		t.Error("the deleted machine is back")
+	}
+	wantExit(t, 0, "consistent", "check", "--data", p.dir)
+	if exit := p.term(); exit != 0 {
+		t.Error(exit, p.log)
+	}
+}
+
+func TestReleasedPlanedOpensOnlyCurrentFile(t *testing.T) { // R23
+	if _, err := os.Stat("../../.keys/artifact-sign.pub"); err != nil || testing.Short() {
+		t.Skip("builds the released programs, which needs make build")
+	}
+	old, p := filepath.Join(released.Need(t, "../.."), "planed"), initPlane(t, filepath.Join(t.TempDir(), "data"))
+	dsn := p.dsnFile(pgtest.NewDatabase(t).DSN())
+	for _, step := range [][2]string{{"--from", "newer planed"}, {"--to", "are consistent"}} {
+		wantExit(t, 0, "", "migrate", step[0], p.dir, "--postgres-dsn-file", dsn)
+		if out, _ := exec.Command(old, "check", "--data", p.dir).CombinedOutput(); !strings.Contains(string(out), step[1]) {
+			t.Errorf("after migrate %s: %s", step[0], out)
+		}
+	}
+}
+
+func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
+	db, p := pgtest.NewDatabase(t), initPlane(t, filepath.Join(t.TempDir(), "data"))
+	proxy := pgtest.NewProxy(t, db.Server.Addr)
+	proxy.Cut()
+	wantExit(t, fault.Usage, "either --from", "migrate")
+	for dsn, want := range map[string]string{
+		"": "not valid",
+		"postgres://fleet:hunter2@127.0.0.1:port/x":                  "not valid",
+		"postgres://fleet:hunter2@" + db.Server.Addr + "/" + db.Name: "password authentication failed",
+		"postgres://fleet:hunter2@" + proxy.Addr + "/" + db.Name:     "cannot reach the database",
+	} {
+		wantExit(t, fault.Failure, want, "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(dsn))
+	}
+	proxy.Heal()
+	dsn := p.dsnFile(db.DSN(proxy.Addr))
+	if os.Geteuid() == 0 { // root works in the directory of the service account
+		os.Chmod(filepath.Dir(filepath.Dir(p.dir)), 0o755)
+		os.Chmod(filepath.Dir(p.dir), 0o755)
+		filepath.WalkDir(p.dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, 65534, 65534) })
+	}
+	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", dsn)
+	if st, err := os.Stat(filepath.Join(p.dir, "postgres.json")); err != nil || st.Sys().(*syscall.Stat_t).Uid == 0 {
+		t.Fatal("the plane cannot read postgres.json:", err)
+	}
+	backup, log := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "log")
+	for _, args := range [][]string{{"recover-owner"}, {"audit", "export", log}, {"audit", "prune", "--before", "2", "--exported", log}, {"check"}, {"ca", "renew"}, {"backup", backup}} {
+		wantExit(t, 0, "", append(args, "--data", p.dir)...)
+	}
+
+	restoring := []string{"restore", "--data", p.dir, backup, "--accept-lost-deletions"}
+	replica, err := postgres.Open(t.Context(), secret.Of(db.DSN()), postgres.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer replica.Close()
+	wantExit(t, fault.Refused, "stop all replicas", restoring...)
+	proxy.Cut()
+	if out := wantExit(t, 0, "", restoring...); !strings.Contains(out, "drop it") {
+		t.Error(out)
+	}
+	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(pgtest.NewDatabase(t).DSN()))
+	wantExit(t, 0, "consistent", "check", "--data", p.dir)
+}

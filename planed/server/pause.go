@@ -1,0 +1,138 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/datadir"
+)
+
+// A plane pauses while planed migrate moves its store. The Server ends as it does after SIGTERM, but its
+// sockets stay open, and a stand-in answers 503 on them. A new Server then takes the sockets over, so no
+// connection is refused.
+
+// ErrPaused is the result of Run after Pause. The caller must call Resume.
+var ErrPaused = errors.New("the plane is paused")
+
+// Pause implements admin.Service.
+func (s *Server) Pause(context.Context) error {
+	s.pausing.Do(func() { s.ended <- ErrPaused })
+	return nil
+}
+
+// listenKept is like listenTCP, for a socket that stays open during a pause.
+func (s *Server) listenKept(addr, flag string) (l net.Listener, err error) {
+	if kept := s.opts.kept[addr]; kept != nil {
+		l, err = duplicate(kept)
+	} else {
+		l, err = listenTCP(addr, flag)
+	}
+	s.sockets[addr] = l
+	return l, err
+}
+
+func duplicate(l net.Listener) (net.Listener, error) {
+	f, err := l.(*net.TCPListener).File()
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return net.FileListener(f)
+}
+
+// standIn answers all requests with 503 and reports to the watchdog, until s.relieve is called.
+func (s *Server) standIn() {
+	o := s.opts
+	o.Log.Info("pausing for planed migrate")
+	o.kept = map[string]net.Listener{}
+	var wg sync.WaitGroup
+	var servers []*http.Server
+	ctx, cancel := context.WithCancel(context.Background())
+	for addr, own := range s.sockets {
+		l, err := duplicate(own)
+		if err != nil {
+			continue // the next Server opens the socket again
+		}
+		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.handshakes.admit}
+		if addr == o.MTLSListen {
+			config = s.mtlsConfig()
+		}
+		srv := &http.Server{Handler: http.HandlerFunc(paused), MaxHeaderBytes: maxHeaders, ErrorLog: s.public.ErrorLog, ConnState: s.count,
+			Protocols: http1(), TLSConfig: config}
+		o.kept[addr], servers = l, append(servers, srv)
+		wg.Go(func() { srv.ServeTLS(s.guard.listen(l), "", "") })
+	}
+	wg.Go(func() { s.guard.run(ctx) })
+	wg.Go(func() {
+		for rest(ctx, time.Second) {
+			daemon.SdNotify(false, daemon.SdNotifyWatchdog)
+		}
+	})
+	s.relieve = func() {
+		drain, stop := context.WithTimeout(ctx, time.Second)
+		defer stop()
+		for _, srv := range servers {
+			srv.Shutdown(drain)
+			srv.Close()
+		}
+		cancel()
+		wg.Wait()
+		o.kept = nil
+	}
+}
+
+func paused(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Connection", "close")
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Retry-After", strconv.Itoa(1+rand.N(5)))
+	w.WriteHeader(http.StatusServiceUnavailable)
+	json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is moving to another store"}})
+}
+
+// rest waits for d. It returns false if ctx ends first.
+func rest(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// Resume waits until planed migrate has ended and a store opens. It returns the next Server, or nil if ctx ends.
+func (s *Server) Resume(ctx context.Context) *Server {
+	defer s.relieve()
+	o, last := s.opts, ""
+	for ctx.Err() == nil {
+		unlock, err := datadir.LockMove(o.Dir)
+		if err != nil {
+			rest(ctx, 50*time.Millisecond)
+			continue
+		}
+		var next *Server
+		if o.Plane, err = datadir.Load(o.Dir); err == nil {
+			next, err = Start(o)
+		}
+		if unlock(); err == nil {
+			return next
+		}
+		if err.Error() != last {
+			last = err.Error()
+			o.Log.Error("cannot continue after planed migrate", "error", last, "hint", fault.Of(err).Hint)
+		}
+		rest(ctx, time.Second)
+	}
+	return nil
+}

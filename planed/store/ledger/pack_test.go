@@ -1,0 +1,28 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"testing"
+)
+
+// FuzzPackedHotKeepsEveryField also fails for a new field of Hot that is not packed.
+func FuzzPackedHotKeepsEveryField(f *testing.F) {
+	var zero Hot
+	const twice = 1 // Hot.two
+	if got, want := len(zero.Summary())+len(zero.Pulse()), binary.Size(zero)-binary.Size(zero.Orders)+twice; got != want {
+		f.Fatalf("%d bytes are packed, want %d", got, want)
+	}
+	f.Add(bytes.Repeat([]byte{1, 2, 3}, 200), bytes.Repeat([]byte{4, 5, 6}, 50))
+	f.Add([]byte{1}, []byte{})
+	f.Fuzz(func(t *testing.T, summary, pulse []byte) {
+		var h, again Hot
+		err := h.Unpack(summary, pulse)
+		if short := len(summary) < len(zero.Summary()) || len(pulse) < len(zero.Pulse()); short != (err != nil) {
+			t.Fatal(err)
+		}
+		if err := again.Unpack(h.Summary(), h.Pulse()); err != nil || again != h {
+			t.Fatalf("%+v became %+v, %v", h, again, err)
+		}
+	})
+}

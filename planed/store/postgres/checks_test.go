@@ -1,0 +1,173 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+// box plays a machine.
+type box struct {
+	id, run, mark string
+	key           secret.Digest
+	seq           uint64
+	body          byte
+	gap           time.Duration
+}
+
+func admit(t testing.TB, s *Store, n int) (boxes []*box) {
+	var rows []*machine.Row
+	for range n {
+		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
+		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
+		r.Hear(machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		rows, boxes = append(rows, r), append(boxes, b)
+	}
+	must(t, s.Import(t.Context(), rows, nil))
+	return boxes
+}
+
+func (b *box) check(s *Store, at time.Time) (identity.Standing, error) {
+	b.seq++
+	c := machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
+	rand.Read(c.Given[:])
+	b.mark = string(c.Given[:])
+	did, err := s.Check(context.Background(), store.Check{Machine: b.id, Gap: b.gap, Check: c,
+		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
+	return did.Standing, err
+}
+
+func (b *box) want(t testing.TB, s *Store, want identity.Standing) {
+	t.Helper()
+	if got, err := b.check(s, s.opts.Now()); err != nil || got != want {
+		t.Errorf("standing %d, %v, want %d", got, err, want)
+	}
+}
+
+func (b *box) row(t *testing.T, s *Store) *machine.Row {
+	t.Helper()
+	r, err := s.Machine(t.Context(), b.id)
+	must(t, err)
+	return r
+}
+
+func twoReplicas(t *testing.T) [2]*Store {
+	dsn := pgtest.NewDatabase(t).DSN()
+	return [2]*Store{open(t, dsn, Options{}), open(t, dsn, Options{})}
+}
+
+func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
+	s := twoReplicas(t)
+	b := admit(t, s[0], 1)[0]
+	for i := range 6 {
+		b.want(t, s[i%2], identity.Current)
+	}
+	before, late := b.row(t, s[0]), *b
+	late.seq, late.body = 4, 9 // only the other replica has seen a later check
+	if late.want(t, s[0], identity.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
+		t.Errorf("before and after a late check:\n%+v\n%+v", before, b.row(t, s[1]))
+	}
+	clone := *b
+	clone.run = "b"
+	for range 4 {
+		b.want(t, s[0], identity.Current)
+		clone.want(t, s[1], identity.Current)
+	}
+	if !b.row(t, s[0]).CloneSuspected {
+		t.Error("a clone that uses another replica stays unnoticed")
+	}
+}
+
+func TestReplicasShareTheCreditOfMachine(t *testing.T) {
+	s, now := twoReplicas(t), time.Now()
+	b := admit(t, s[0], 1)[0]
+	var granted atomic.Int64
+	var wg sync.WaitGroup
+	for i := range 8 {
+		wg.Go(func() {
+			for range 100 {
+				if _, err := s[i%2].Material(t.Context(), b.id, machine.Bearer(b.key), now, time.Minute); err == nil {
+					granted.Add(1)
+				}
+			}
+		})
+	}
+	if wg.Wait(); granted.Load() != 48 {
+		t.Errorf("%d requests were granted, want 48", granted.Load())
+	}
+}
+
+func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
+	s := twoReplicas(t)
+	b := admit(t, s[0], 1)[0]
+	remove := sync.OnceValue(func() error {
+		_, err := s[1].Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: time.Now(), Delete: true})
+		return err
+	})
+	must(t, backend{s[0]}.UpdateMachine(t.Context(), func(t ledger.Tx) error {
+		r, err := t.Machine(b.id)
+		if err = cmp.Or(err, remove()); err == nil {
+			t.PutMachine(r)
+		}
+		return err
+	}))
+	b.want(t, s[0], identity.Revoked)
+}
+
+func TestPlainCheckWritesOneRowAndStrangerNone(t *testing.T) {
+	db := pgtest.NewDatabase(t)
+	s := open(t, db.DSN(), Options{})
+	b := admit(t, s, 1)[0]
+	stranger := box{id: b.id, key: secret.New("").Digest()}
+	for range 5 {
+		b.want(t, s, identity.Current)
+		stranger.want(t, s, identity.Unknown)
+	}
+	if got := sql(t, db, "SELECT revision, turn FROM machine, seen"); got != "0|5" {
+		t.Errorf("writes to machine and seen: %s", got)
+	}
+}
+
+func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
+	db, clock := pgtest.NewDatabase(t), storetest.NewClock(storetest.Base)
+	s := open(t, db.DSN(), Options{Now: clock.Now, Offline: true}) // the test sends the heartbeats
+	b := admit(t, s, 1)[0]
+	// outage lets time pass without a heartbeat.
+	outage := func(d time.Duration) {
+		sql(t, db, "UPDATE epoch SET beat = 0")
+		clock.Advance(d)
+		must(t, s.beat(t.Context()))
+	}
+	want := func(presence string) {
+		t.Helper()
+		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Now: clock.Now()}, "")
+		if got, _ := (machine.Policy{}).Presence(b.row(t, s).LastCheck, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
+			t.Fatalf("the machine is %s, want %s; the census selects %d, %v", got, presence, n.All, err)
+		}
+	}
+	outage(0)
+	b.want(t, s, identity.Current)
+	outage(time.Hour)
+	want(wire.Present)
+	outage(time.Hour) // before the machine could return
+	want(wire.Present)
+	clock.Advance(time.Hour)
+	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now()))) // another replica was up meanwhile
+	s = open(t, db.DSN(), Options{Now: clock.Now})
+	want(wire.Absent)
+}

@@ -1,0 +1,204 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+func sql(t *testing.T, db pgtest.Database, statements string) string {
+	t.Helper()
+	out, err := db.SQL(statements)
+	must(t, err)
+	return strings.TrimSpace(out)
+}
+
+func unavailable(err error) bool {
+	return errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy)
+}
+
+// repeat calls f until the store is available.
+func repeat(t *testing.T, f func() error) {
+	t.Helper()
+	err := f()
+	for end := time.Now().Add(2 * time.Minute); unavailable(err) && time.Now().Before(end); {
+		err = f()
+	}
+	must(t, err)
+}
+
+func (b *box) submit(s *Store, id string) error {
+	now := time.Now()
+	_, _, err := s.SubmitOrder(context.Background(), &wire.OrderSubmission{Machine: b.id, ID: id, Sealed: []byte("x"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}},
+		storetest.Owner, now)
+	return err
+}
+
+func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
+	db := pgtest.NewDatabase(t)
+	proxy := pgtest.NewProxy(t, db.Server.Addr)
+	s := open(t, db.DSN(proxy.Addr), Options{Offline: true}) // without heartbeats, only the test sends statements
+	b := admit(t, s, 1)[0]
+	work := func(id string) error {
+		b.body++
+		if standing, err := b.check(s, time.Now()); err != nil || standing != identity.Current {
+			return cmp.Or(err, errors.New("the machine was refused"))
+		}
+		if _, err := s.Machine(t.Context(), b.id); err != nil {
+			return err
+		}
+		return b.submit(s, id)
+	}
+	must(t, work("first"))
+	orders := 1
+	for cut := true; cut; orders++ {
+		var left atomic.Int64
+		left.Store(int64(orders))
+		proxy.CutIf(func(bool, []byte) bool { return left.Add(-1) == 0 })
+		id := fmt.Sprint("order", orders)
+		if err := work(id); err != nil && (!unavailable(err) || strings.Contains(err.Error(), "127.0.0.1")) {
+			t.Fatalf("message %d was lost: %v", orders, err)
+		}
+		cut = left.Load() <= 0
+		proxy.Heal()
+		repeat(t, func() error { return work(id) })
+	}
+	head, err := s.AuditHead(t.Context())
+	must(t, err)
+	problems, err := s.Verify(t.Context())
+	if n := s.CountOrders(); orders < 20 || n.Waiting != orders || n.Bytes != int64(orders) || head.Seq != uint64(orders) || err != nil || problems != nil {
+		t.Errorf("%d orders were submitted: %+v, %d audit entries, %q, %v", orders, n, head.Seq, problems, err)
+	}
+}
+
+func TestHangingReplicaLosesItsLocks(t *testing.T) {
+	for name, hang := range map[string]func(*tx){
+		"between statements": func(t *tx) { t.send() },
+		"while it receives":  func(t *tx) { t.conn.PgConn().Exec(t.ctx, `SELECT repeat('x', 1000000) FROM generate_series(1, 200)`) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := twoReplicas(t)
+			b := admit(t, s[0], 1)[0]
+			err := s[0].locked(t.Context(), locking, func(x *tx) error {
+				x.Machine(b.id)
+				hang(x)
+				b.want(t, s[1], identity.Current)
+				repeat(t, func() error { return b.submit(s[1], "a") })
+				return nil
+			})
+			if !unavailable(err) {
+				t.Errorf("the transaction that hung: %v", err)
+			}
+		})
+	}
+}
+
+func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
+	db := pgtest.NewServer(t, pgtest.Options{})
+	proxy := pgtest.NewProxy(t, db.Server.Addr)
+	s := open(t, db.DSN(proxy.Addr), Options{})
+	standby, err := db.Server.Standby()
+	must(t, err)
+	defer standby.Close()
+	_, err = standby.SQL(db.Name, "SELECT pg_wal_replay_pause()")
+	must(t, err)
+	b := admit(t, s, 1)[0]
+	proxy.Redirect(standby.Addr)
+	proxy.Cut()
+	proxy.Heal()
+	for range 3 {
+		_, check := b.check(s, time.Now())
+		_, read := s.Machine(t.Context(), b.id)
+		_, session := s.Principal(t.Context(), b.key, time.Now())
+		_, poll := s.Poll(t.Context(), b.key, time.Now())
+		tally := s.Tally(wire.MaterialGate, func(int64) bool { return true }, func(string) bool { return true })
+		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) || !s.Known(b.id, machine.Bearer(b.key)) || tally.Behind == 0 {
+			t.Fatal(check, read, session, poll, tally)
+		}
+	}
+	b.want(t, open(t, db.DSN(standby.Addr, db.Server.Addr), Options{}), identity.Current)
+}
+
+func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
+	dsn := pgtest.NewDatabase(t).DSN()
+	if _, err := Open(t.Context(), secret.Of(dsn), Options{}); !errors.Is(err, ErrEmpty) {
+		t.Fatal(err)
+	}
+	together := func(more ...string) {
+		var wg sync.WaitGroup
+		for range 4 {
+			wg.Go(func() {
+				if s, err := Open(t.Context(), secret.Of(dsn), Options{Create: true, migrations: append(embedded(), more...)}); err != nil {
+					t.Error(err)
+				} else {
+					s.Close()
+				}
+			})
+		}
+		wg.Wait()
+	}
+	together()
+	old := open(t, dsn, Options{})
+	b := admit(t, old, 1)[0]
+	const adding = `ALTER TABLE machine ADD COLUMN later bigint NOT NULL DEFAULT 0`
+	together(adding)
+	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), identity.Current)
+
+	together(adding, `UPDATE plane SET oldest = version - 1`)
+	if _, err := Open(t.Context(), secret.Of(dsn), Options{}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
+		t.Errorf("a planed that is too old starts: %v", err)
+	}
+	if _, err := b.check(old, time.Now()); !unavailable(err) {
+		t.Errorf("a planed that is too old keeps deciding: %v", err)
+	}
+}
+
+func TestVerifyFindsAlteredRows(t *testing.T) {
+	for change, want := range map[string]string{
+		`UPDATE machine SET owner = 'eve'`:           "column owner",
+		`DELETE FROM seen`:                           "no row",
+		`DELETE FROM audit`:                          "recorded head",
+		`DELETE FROM record WHERE kind = 'order_id'`: "index entry",
+	} {
+		db := pgtest.NewDatabase(t)
+		s := open(t, db.DSN(), Options{})
+		must(t, admit(t, s, 1)[0].submit(s, "a"))
+		sql(t, db, change)
+		if problems, err := s.Verify(t.Context()); err != nil || len(problems) != 1 || !strings.Contains(problems[0], want) {
+			t.Errorf("%s: %q, %v", change, problems, err)
+		}
+	}
+}
+
+func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
+	s, now := open(t, pgtest.NewDatabase(t).DSN(), Options{}), time.Now()
+	boxes := admit(t, s, 3)
+	for _, b := range boxes[:2] {
+		_, err := s.Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: now, Delete: true})
+		must(t, err)
+	}
+	boxes[0].check(s, now.Add(2*time.Hour))
+	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
+	for i, want := range []identity.Standing{identity.Revoked, identity.Unknown, identity.Current} {
+		boxes[i].want(t, s, want)
+	}
+	if n := s.Stats(); n.Tombstones != 1 {
+		t.Errorf("%+v", n)
+	}
+}
