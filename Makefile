@@ -22,7 +22,7 @@ COMMA    := ,
 BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 ON_MACHINE := agentd agentd-shim fleet-plugins
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench load fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -82,6 +82,10 @@ lint: ## formatting, vet, staticcheck, generated code, scripts
 
 bench: build ## the figures: sizes, start-up, memory, checks, installs
 	contrib/bench/run.sh
+
+load: build ## the load scenarios, with reports in bin/load; LOAD="-machines 1000 restart" chooses
+	contrib/setup.sh test
+	go run ./contrib/loadgen -planed $(BIN)/planed -out $(BIN)/load $(LOAD)
 
 fuzz: ## every fuzz test for FUZZTIME (10 s) each
 	contrib/fuzz.sh $(or $(FUZZTIME),10s)

@@ -2,6 +2,9 @@
 //
 //   - CPU time of the server per check. For comparison, a Go HTTPS handler that only reads
 //     the body runs alternately with the same number of keep-alive connections.
+//   - The same with a new connection for each check.
+//   - The latency of both at 70 % of the highest rate of checks.
+//   - With -postgres instead: CPU time of planed and PostgreSQL against that with bbolt, and rows written.
 //   - Memory (RssAnon) per machine, compared with an empty plane.
 //
 // It prints a JSON document. The server runs in its own process, so that the client's work
@@ -10,6 +13,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -24,7 +28,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,7 +35,9 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/contrib/pgtest"
 	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/swarm"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/datadir"
@@ -48,31 +53,49 @@ type result struct {
 	Machines      int     `json:"machines"`
 	Orders        bool    `json:"orders"` // one order waits for each machine
 	Connections   int     `json:"connections"`
-	NoopMicros    float64 `json:"noop_cpu_us"`  // CPU time of a request to the no-op handler; median of the rounds
-	CheckMicros   float64 `json:"check_cpu_us"` // CPU time of a check; median of the rounds
-	Ratio         float64 `json:"ratio"`        // CPU time of a check divided by that of a no-op request; median of the rounds
-	ChecksPerS    float64 `json:"checks_per_s"`
+	NoopMicros    float64 `json:"noop_cpu_us,omitzero"`  // CPU time of a request to the no-op handler; median of the rounds
+	CheckMicros   float64 `json:"check_cpu_us,omitzero"` // CPU time of a check; median of the rounds
+	Ratio         float64 `json:"ratio,omitzero"`        // CPU time of a check divided by that of a no-op request; median of the rounds
+	ChecksPerS    float64 `json:"checks_per_s,omitzero"`
 	EmptyRSS      int64   `json:"empty_rss_anon_bytes"`
 	FullRSS       int64   `json:"full_rss_anon_bytes"`
 	BytesPerOne   float64 `json:"rss_anon_bytes_per_machine"`
 	FirstChecksPS float64 `json:"first_checks_per_s"` // planed writes the first check of each machine to disk
 	StoreBytes    int64   `json:"store_bytes"`
+
+	New      *comparison `json:"new_connections,omitempty"`
+	Busy     *comparison `json:"at_70_percent,omitempty"`
+	Postgres *onPostgres `json:"postgres,omitempty"`
+}
+
+// options are the flags.
+type options struct {
+	load
+	planed           string
+	machines, rounds int
+	orders, postgres bool
 }
 
 func main() {
 	noop := flag.String("noop", "", "serve the no-op handler at this address; the arguments are the files of the certificate chain and the key")
-	planed := flag.String("planed", "", "path of planed; by default it is built")
-	machines := flag.Int("machines", 100_000, "number of machines")
-	orders := flag.Bool("orders", false, "leave one waiting order for each machine")
-	conns := flag.Int("connections", 64, "number of keep-alive connections")
-	rounds := flag.Int("rounds", 9, "number of rounds")
-	each := flag.Duration("each", 2*time.Second, "how long to measure each server in a round")
+	var o options
+	flag.StringVar(&o.planed, "planed", "", "path of planed; by default it is built")
+	flag.IntVar(&o.machines, "machines", 100_000, "number of machines")
+	flag.BoolVar(&o.orders, "orders", false, "leave one waiting order for each machine")
+	flag.BoolVar(&o.postgres, "postgres", false, "compare PostgreSQL with bbolt, instead of bbolt with the no-op handler")
+	flag.IntVar(&o.conns, "connections", 64, "number of keep-alive connections")
+	flag.Float64Var(&o.rate, "rate", 0, "with -postgres, checks per second; 0 sends as many as possible")
+	flag.IntVar(&o.rounds, "rounds", 9, "number of rounds")
+	flag.DurationVar(&o.each, "each", 2*time.Second, "how long to measure each server in a round")
 	flag.Parse()
 	if *noop != "" {
 		serveNoop(*noop, flag.Arg(0), flag.Arg(1))
 		return
 	}
-	r, err := bench(*planed, *machines, *conns, *rounds, *each, *orders)
+	if min(o.machines, o.conns, o.rounds) < 1 || o.rate != 0 && !o.postgres {
+		log.Fatal("-machines, -connections and -rounds must be at least 1, and -rate needs -postgres")
+	}
+	r, err := bench(o)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -95,36 +118,34 @@ func serveNoop(addr, cert, key string) {
 type credential struct {
 	id     string
 	secret secret.Text
+	mark   *atomic.Value // the mark of the last answer, as a string
 }
 
-func bench(planed string, machines, conns, rounds int, each time.Duration, orders bool) (*result, error) {
+func bench(o options) (*result, error) {
+	machines, conns := o.machines, o.conns
 	dir, err := os.MkdirTemp("", "planebench-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if planed == "" {
-		planed = filepath.Join(dir, "planed")
-		if out, err := exec.Command("go", "build", "-o", planed, "fleet.example/fleet/cmd/planed").CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("cannot build planed: %s", out)
+	if o.planed == "" {
+		if o.planed, err = swarm.Build(context.Background(), dir, "planed"); err != nil {
+			return nil, err
 		}
 	}
-	r := &result{Schema: "fleet.planebench/v1", Machines: machines, Orders: orders, Connections: conns}
+	r := &result{Schema: "fleet.planebench/v1", Machines: machines, Orders: o.orders, Connections: conns}
 
-	empty, err := startPlane(planed, filepath.Join(dir, "empty"), 0, false)
+	empty, err := startPlane(o.planed, filepath.Join(dir, "empty"), 0, false, nil)
 	if err != nil {
 		return nil, err
 	}
 	if err := empty.checks(conns, nil, time.Second); err != nil {
 		return nil, err
 	}
-	r.EmptyRSS, err = settle(empty.pid())
+	r.EmptyRSS = settle(empty.pid())
 	empty.stop()
-	if err != nil {
-		return nil, err
-	}
 
-	full, err := startPlane(planed, filepath.Join(dir, "full"), machines, orders)
+	full, err := startPlane(o.planed, filepath.Join(dir, "full"), machines, o.orders, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -137,39 +158,33 @@ func bench(planed string, machines, conns, rounds int, each time.Duration, order
 	if err := full.each(conns); err != nil {
 		return nil, err
 	}
-	if r.FullRSS, err = settle(full.pid()); err != nil {
-		return nil, err
-	}
+	r.FullRSS = settle(full.pid())
 	r.BytesPerOne = float64(r.FullRSS-r.EmptyRSS) / float64(machines)
 	if st, err := os.Stat(filepath.Join(dir, "full", datadir.FileStore)); err == nil {
 		r.StoreBytes = st.Size()
 	}
 
+	if o.postgres {
+		r.Postgres, err = comparePostgres(o, filepath.Join(dir, "postgres"), full)
+		return r, err
+	}
 	none, err := startNoop(dir, full.dir)
 	if err != nil {
 		return nil, err
 	}
 	defer none.stop()
 	none.creds = full.creds // the client shares the processors, so it must do the same work for both servers
-	var noops, checks, ratios, rates []float64
-	for range rounds {
-		n, _, err := measure(none, conns, each)
-		if err != nil {
-			return nil, err
-		}
-		c, rate, err := measure(full, conns, each)
-		if err != nil {
-			return nil, err
-		}
-		noops, checks, ratios, rates = append(noops, n), append(checks, c), append(ratios, c/n), append(rates, rate)
+	kept, err := compare(none, full, o.load, o.rounds)
+	if err != nil {
+		return nil, err
 	}
-	r.NoopMicros, r.CheckMicros, r.Ratio, r.ChecksPerS = median(noops), median(checks), median(ratios), median(rates)
-	return r, nil
-}
-
-func median(v []float64) float64 {
-	v = slices.Sorted(slices.Values(v))
-	return v[len(v)/2]
+	r.NoopMicros, r.CheckMicros, r.Ratio, r.ChecksPerS = kept.Base.Micros, kept.Check.Micros, kept.Ratio, kept.Check.PerS
+	if r.New, err = compare(none, full, load{conns: conns, each: o.each, fresh: true}, o.rounds); err != nil {
+		return nil, err
+	}
+	// One long round includes several flushes of the store.
+	r.Busy, err = compare(none, full, load{conns: conns, each: 8 * o.each, rate: 0.7 * r.ChecksPerS}, 1)
+	return r, err
 }
 
 // target is a server process, and the machines that send checks to it.
@@ -179,6 +194,7 @@ type target struct {
 	roots *x509.CertPool
 	creds []credential
 	dir   string
+	db    *pgtest.Database // nil with bbolt
 	seq   atomic.Uint64
 	done  atomic.Int64
 }
@@ -190,12 +206,12 @@ func (t *target) stop() {
 	t.cmd.Wait()
 }
 
-func startPlane(planed, dir string, machines int, orders bool) (*target, error) {
+func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Database) (*target, error) {
 	addr, err := port.Reserve()
 	if err != nil {
 		return nil, err
 	}
-	t := &target{addr: addr, dir: dir, roots: x509.NewCertPool()}
+	t := &target{addr: addr, dir: dir, db: db, roots: x509.NewCertPool()}
 	if out, err := exec.Command(planed, "init", "--data", dir, "--url", "https://"+addr).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("planed init: %s", out)
 	}
@@ -207,9 +223,24 @@ func startPlane(planed, dir string, machines int, orders bool) (*target, error) 
 	if t.creds, err = admit(filepath.Join(dir, datadir.FileStore), machines, orders); err != nil {
 		return nil, err
 	}
-	t.cmd = exec.Command(planed, "serve", "--data", dir, "--listen", addr)
-	t.cmd.Stderr = os.Stderr
-	return t, t.start()
+	serve := func() error {
+		t.cmd = exec.Command(planed, "serve", "--data", dir, "--listen", addr)
+		t.cmd.Stderr = os.Stderr
+		return t.start()
+	}
+	if err := serve(); err != nil || db == nil {
+		return t, err
+	}
+	// The first check of a machine rewrites its row, which is faster before the migration.
+	err = t.each(256)
+	t.stop()
+	if err == nil {
+		_, err = swarm.Migrate(context.Background(), planed, dir, db.DSN())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return t, serve()
 }
 
 func startNoop(dir, plane string) (*target, error) {
@@ -270,7 +301,8 @@ func (t *target) dial() (*conn, error) {
 // check sends one check and reads the response, with as little work as possible.
 func (c *conn) check(t *target, cred credential) (status int, err error) {
 	c.c.SetDeadline(time.Now().Add(30 * time.Second))
-	mark := wire.CheckHeader{Instance: "bench", Seq: t.seq.Add(1), Mark: "abcdefghijklmnop", Clock: time.Now()}
+	last, _ := cred.mark.Load().(string)
+	mark := wire.CheckHeader{Instance: "bench", Seq: t.seq.Add(1), Mark: last, Clock: time.Now()}
 	b := append(c.b[:0], "POST /v1/check HTTP/1.1\r\nHost: "...)
 	b = append(b, t.addr...)
 	b = append(b, "\r\nUser-Agent: agentd/1.0.0\r\nAuthorization: Bearer "...)
@@ -304,6 +336,10 @@ func (c *conn) check(t *target, cred credential) (status int, err error) {
 			length, _ = strconv.Atoi(strings.TrimSpace(v))
 		}
 	}
+	answer, _ := c.r.Peek(length)
+	if _, rest, _ := bytes.Cut(answer, []byte(`"mark":"`)); len(rest) > 16 {
+		cred.mark.Store(string(rest[:16]))
+	}
 	_, err = c.r.Discard(length)
 	return status, err
 }
@@ -325,7 +361,7 @@ func (t *target) each(conns int) error {
 // that the plane does not know.
 func (t *target) checks(conns int, creds []credential, d time.Duration) error {
 	if len(creds) == 0 {
-		creds = []credential{{wire.NewMachineID(), secret.New("fm_")}}
+		creds = []credential{{wire.NewMachineID(), secret.New("fm_"), new(atomic.Value)}}
 	}
 	end := time.Now().Add(d)
 	var next atomic.Int64
@@ -361,88 +397,4 @@ func (t *target) parallel(n int, f func(*conn) error) error {
 	}
 	wg.Wait()
 	return errors.Join(errs...)
-}
-
-// measure returns the server's CPU time per request in microseconds, and the requests per
-// second. The TLS handshakes are not included.
-func measure(t *target, conns int, d time.Duration) (cpu, rate float64, err error) {
-	var before time.Duration
-	var count int64
-	var began time.Time
-	var once sync.Once
-	var ready sync.WaitGroup
-	ready.Add(conns)
-	var next atomic.Int64
-	var end time.Time
-	err = t.parallel(conns, func(c *conn) error {
-		_, err := c.check(t, t.creds[0])
-		ready.Done()
-		if err != nil {
-			return err
-		}
-		ready.Wait()
-		once.Do(func() {
-			before, count, began = cpuOf(t.pid()), t.done.Load(), time.Now()
-			end = began.Add(d)
-		})
-		for time.Now().Before(end) {
-			if _, err := c.check(t, t.creds[int(next.Add(1))%len(t.creds)]); err != nil {
-				return err
-			}
-			t.done.Add(1)
-		}
-		return nil
-	})
-	spent, did := cpuOf(t.pid())-before, t.done.Load()-count
-	if err == nil && did == 0 {
-		err = fmt.Errorf("no request was answered")
-	}
-	return float64(spent.Microseconds()) / float64(max(1, did)), float64(did) / time.Since(began).Seconds(), err
-}
-
-// cpuOf returns the CPU time of a process. The scheduler counts it in nanoseconds.
-func cpuOf(pid int) time.Duration {
-	var total time.Duration
-	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, f := range tasks {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			continue
-		}
-		ns, _ := strconv.ParseInt(strings.Fields(string(b))[0], 10, 64)
-		total += time.Duration(ns)
-	}
-	return total
-}
-
-// settle waits until the memory of a process is stable and returns its anonymous memory in
-// bytes.
-func settle(pid int) (int64, error) {
-	var last int64
-	for range 20 {
-		now, err := rssAnon(pid)
-		if err != nil {
-			return 0, err
-		}
-		if d := now - last; d > -64<<10 && d < 64<<10 {
-			return now, nil
-		}
-		last = now
-		time.Sleep(500 * time.Millisecond)
-	}
-	return last, nil
-}
-
-func rssAnon(pid int) (int64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(b)) {
-		if v, ok := strings.CutPrefix(line, "RssAnon:"); ok {
-			kb, err := strconv.ParseInt(strings.Fields(v)[0], 10, 64)
-			return kb << 10, err
-		}
-	}
-	return 0, fmt.Errorf("no RssAnon in /proc/%d/status", pid)
 }

@@ -43,7 +43,7 @@ func admit(path string, n int, orders bool) ([]credential, error) {
 					errs <- err
 					return
 				}
-				creds[i] = credential{a.Row.ID, s}
+				creds[i] = credential{a.Row.ID, s, new(atomic.Value)}
 			}
 		})
 	}

@@ -1,8 +1,7 @@
 // Package swarm runs many machines in one process against planed over TLS. Each machine uses
 // the agent's code for its credential: the check loop, the client and the credential files, on
-// a disk in memory. Unlike real machines, these machines share connections, because one process
-// cannot keep ten thousand connections open. Connections with a client certificate are not
-// shared.
+// a disk in memory. The machines can share connections, which saves the handshakes. Connections
+// with a client certificate are never shared.
 package swarm
 
 import (
@@ -17,7 +16,6 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -39,6 +37,9 @@ type Plane struct {
 	Dir     string
 	Env     []string // environment of planed; nil means that of this process
 
+	Addr, MTLSAddr string        // addresses of the listeners
+	Invitations    []secret.Text // see Invite
+
 	binary   string
 	flags    []string
 	session  secret.Text
@@ -51,20 +52,11 @@ type Plane struct {
 
 // Prepare creates a plane in dir and admits n machines. It does not start the plane.
 func Prepare(ctx context.Context, binary, dir string, n int, flags ...string) (*Plane, error) {
-	addr, err := port.Reserve()
-	if err != nil {
+	p := &Plane{Dir: dir, binary: binary, session: secret.New("fs_"), flags: flags}
+	if err := p.reserve(); err != nil {
 		return nil, err
 	}
-	mtls, err := port.Reserve()
-	if err != nil {
-		return nil, err
-	}
-	metrics, err := port.Reserve()
-	if err != nil {
-		return nil, err
-	}
-	p := &Plane{URL: "https://" + addr, MTLS: "https://" + mtls, Metrics: metrics, Dir: dir, binary: binary, session: secret.New("fs_"),
-		flags: append([]string{"serve", "--data", dir, "--listen", addr, "--mtls-listen", mtls, "--metrics-listen", metrics}, flags...)}
+	p.URL, p.MTLS = "https://"+p.Addr, "https://"+p.MTLSAddr
 	if out, err := exec.CommandContext(ctx, binary, "init", "--data", dir, "--url", p.URL, "--owner", person).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("planed init: %s", out)
 	}
@@ -120,13 +112,27 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 	return errors.Join(errs...)
 }
 
+// Invite adds invitations for n new people to p.Invitations. The plane must not run.
+func (p *Plane) Invite(ctx context.Context, n int) error {
+	st, err := bolt.Open(filepath.Join(p.Dir, datadir.FileStore), bolt.Options{Offline: true})
+	if err != nil {
+		return err
+	}
+	for i := 0; i < n && err == nil; i++ {
+		now, invitation := time.Now(), secret.New("fi_")
+		p.Invitations = append(p.Invitations, invitation)
+		err = st.Invite(ctx, store.Invitation{Actor: "local:swarm", Digest: invitation.Digest(), Person: fmt.Sprintf("guest-%d", i), Role: wire.RoleMember, At: now, ExpiresAt: now.Add(12 * time.Hour)})
+	}
+	return errors.Join(err, st.Close())
+}
+
 // Credentials returns the first credential of each machine.
 func (p *Plane) Credentials() []wire.Credential { return p.machines }
 
 // Start starts the plane and waits until it listens.
 func (p *Plane) Start(ctx context.Context) error {
 	p.log.Reset()
-	p.cmd = exec.Command(p.binary, p.flags...)
+	p.cmd = exec.Command(p.binary, append([]string{"serve", "--data", p.Dir, "--listen", p.Addr, "--mtls-listen", p.MTLSAddr, "--metrics-listen", p.Metrics}, p.flags...)...)
 	p.cmd.Env = p.Env
 	p.cmd.Stderr, p.cmd.Stdout = &p.log, &p.log
 	if err := p.cmd.Start(); err != nil {
@@ -139,10 +145,10 @@ func (p *Plane) Start(ctx context.Context) error {
 		cmd.Wait()
 		close(done)
 	}()
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	for {
-		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", p.URL[len("https://"):])
+		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", p.Addr)
 		if err == nil {
 			return c.Close()
 		}

@@ -2,12 +2,11 @@ package swarm
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io/fs"
 	"net/http"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,64 +21,6 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// files is a directory in memory. It implements credential.FS.
-type files struct {
-	mu sync.Mutex
-	m  map[string][]byte
-}
-
-func (f *files) Read(name string) ([]byte, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	b, ok := f.m[name]
-	if !ok {
-		return nil, fs.ErrNotExist
-	}
-	return b, nil
-}
-
-func (f *files) Write(name string, data []byte) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.m[name] = slices.Clone(data)
-	return nil
-}
-
-func (f *files) Rename(from, to string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	b, ok := f.m[from]
-	if !ok {
-		return fs.ErrNotExist
-	}
-	f.m[to] = b
-	delete(f.m, from)
-	return nil
-}
-
-func (f *files) Link(from, to string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	b, ok := f.m[from]
-	if !ok {
-		return fs.ErrNotExist
-	}
-	f.m[to] = b
-	return nil
-}
-
-func (f *files) Remove(name string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.m, name)
-	return nil
-}
-
-func (f *files) Sync(string) error     { return nil }
-func (f *files) SyncDir() error        { return nil }
-func (f *files) Lock() (func(), error) { return func() {}, nil }
-func newFiles() *files                 { return &files{m: map[string][]byte{}} }
-
 // Machine is one machine of a swarm.
 type Machine struct {
 	ID    string
@@ -88,6 +29,9 @@ type Machine struct {
 
 	heard  atomic.Int64 // time of the last answered check, in Unix nanoseconds
 	widest atomic.Int64 // longest time between two answered checks since Swarm.Mark, in nanoseconds
+
+	client atomic.Pointer[agent.Client] // the client of the last check
+	work   work
 }
 
 // Swarm is a group of running machines.
@@ -95,57 +39,95 @@ type Swarm struct {
 	Machines []*Machine
 	// Answered and Failed are the numbers of checks that succeeded and that failed.
 	Answered, Failed atomic.Int64
+	// Doubled counts the orders that the plane offered again after it had accepted their result.
+	Doubled atomic.Int64
 
+	options   Options
+	checks    chan struct{} // contains one element for each running check
+	separate  atomic.Bool
 	transport *http.Transport
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 }
 
-// shared is the transport that the machines share. It hides the method CloseIdleConnections, which
-// a machine with a broken connection calls. The call would close the connections of all machines.
-type shared struct{ http.RoundTripper }
+// Options describe a swarm.
+type Options struct {
+	// Connections is the number of connections that the machines share, until Swarm.Separate.
+	Connections int
+	// Over is the period over which the starts of the machines are spread.
+	Over time.Duration
+	// Checked, if not nil, is called after each check, by many goroutines at once.
+	Checked func(took time.Duration, err error)
+}
+
+// maxChecks limits the concurrent checks of a swarm, because each needs a file descriptor.
+const maxChecks = 3000
 
 // Run starts the machines of p, evenly spread over a period. They share the given number of
 // connections.
 func Run(p *Plane, connections int, over time.Duration) (*Swarm, error) {
+	return Start(p, Options{Connections: connections, Over: over})
+}
+
+// Start starts the machines of p.
+func Start(p *Plane, o Options) (*Swarm, error) {
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(p.Roots)) {
 		return nil, errors.New("cannot parse the plane's root certificate")
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &Swarm{stop: cancel, transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13},
-		MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, MaxIdleConns: connections, ResponseHeaderTimeout: 15 * time.Second}}
-	for i, doc := range p.machines {
+	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13},
+		MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
+		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true}}
+	for _, doc := range p.machines {
 		disk := newFiles()
 		st := credential.Open(disk)
 		if _, err := st.Install(&doc, false); err != nil {
-			cancel()
 			return nil, err
 		}
-		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)}
-		s.Machines = append(s.Machines, m)
-		loop := &check.Loop{Store: st, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
-			return wire.CheckBody{Name: "box", Version: "1", OS: "linux", Arch: "amd64", Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
-		}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
-			return &counted{agent.Over(shared{s.transport}, pl, gate), s, m}, nil
-		}, MutualTLS: &check.MutualTLS{Certs: m.Certs, Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-			c, err := agent.NewMutual(pl, gate, proxy.Setting{}, url, source) // with its own connections, because a connection's client certificate identifies the machine
-			return &counted{c, s, m}, err
-		}}}
-		loop.Init()
-		wait := time.Duration(i) * over / time.Duration(len(p.machines))
-		s.wg.Go(func() {
-			select {
-			case <-ctx.Done():
-			case <-time.After(wait):
-				loop.Run(ctx)
-			}
-		})
+		s.Machines = append(s.Machines, &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)})
 	}
+	s.Boot(o.Over)
 	return s, nil
 }
 
-// Stop stops all machines.
+// Boot starts all machines of a stopped swarm, evenly spread over a period.
+func (s *Swarm) Boot(over time.Duration) {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.stop = cancel
+	began := time.Now()
+	s.wg.Go(func() {
+		for i, m := range s.Machines {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Until(began.Add(over / time.Duration(len(s.Machines)) * time.Duration(i)))):
+				s.wg.Go(func() { s.run(ctx, m) })
+			}
+		}
+	})
+}
+
+// run is one run of a machine's agent.
+func (s *Swarm) run(ctx context.Context, m *Machine) {
+	boot := rand.Text()
+	loop := &check.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
+		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: []string{wire.RequestLogs},
+			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
+	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+		return &counted{agent.Over(&network{s: s}, pl, gate), s, m}, nil
+	}, MutualTLS: &check.MutualTLS{Certs: m.Certs, Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+		c, err := agent.NewMutual(pl, gate, proxy.Setting{}, url, source) // with its own connections, because a connection's client certificate identifies the machine
+		return &counted{c, s, m}, err
+	}}}
+	loop.Accepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
+	loop.Init()
+	loop.Run(ctx)
+	if c := m.client.Load(); c != nil {
+		c.Close()
+	}
+}
+
+// Stop stops all machines without a last check, as a power cut does.
 func (s *Swarm) Stop() {
 	s.stop()
 	s.wg.Wait()
@@ -177,7 +159,14 @@ type counted struct {
 }
 
 func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+	began := time.Now()
+	c.m.client.Store(c.Client)
+	c.s.checks <- struct{}{} // each running check has a deadline
 	a, err := c.Client.Check(ctx, cred, mark, body)
+	<-c.s.checks
+	if f := c.s.options.Checked; f != nil && ctx.Err() == nil {
+		f(time.Since(began), err)
+	}
 	if err != nil {
 		c.s.Failed.Add(1)
 		return nil, err

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/contrib/swarm"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// run is one scenario in progress. Its interval is the one that the plane has chosen.
+type run struct {
+	options
+	site   *site
+	swarm  *swarm.Swarm
+	client *planeclient.Client
+	meter  meter
+	orders []wire.OrderRecord // the orders that the plane has accepted
+}
+
+// play lets the fleet settle, measures one steady interval, causes the event, and watches what follows.
+func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *report, err error) {
+	r := &run{options: o, site: &site{}}
+	defer r.site.close()
+	if s.name == slowDatabase {
+		r.replicas = max(1, r.replicas)
+	}
+	if err := r.site.open(ctx, r.options, s.name == slowDatabase); err != nil {
+		return nil, err
+	}
+	if r.client, err = r.site.plane.Client(); err != nil {
+		return nil, err
+	}
+	defer r.client.Close()
+	first, err := r.client.Machine(ctx, r.id(0))
+	if err != nil {
+		return nil, err
+	}
+	r.interval = time.Duration(first.IntervalS * float64(time.Second))
+	fmt.Fprintf(progress, "starting %d machines within %s\n", r.machines, r.interval)
+	if err := r.rotate(ctx, int(math.Ceil(r.mtls*float64(r.machines))), wire.KindMTLS); err != nil {
+		return nil, err
+	}
+	if r.swarm, err = swarm.Start(r.site.plane, swarm.Options{Connections: 256, Over: r.interval, Checked: r.meter.checked}); err != nil {
+		return nil, err
+	}
+	defer r.swarm.Stop()
+	pause(ctx, r.interval)
+	rep := &report{Scenario: s.name, Machines: r.machines, Replicas: r.replicas, Shared: r.shared, IntervalS: r.interval.Seconds()}
+	if err := r.settle(ctx, rep); err != nil {
+		return nil, err
+	}
+	if n := rep.Wrong.Unfinished; n > 0 {
+		return nil, fmt.Errorf("%d machines did not finish their first rotation; try fewer -machines or a lower -rate", n)
+	}
+	if !r.shared { // not earlier, because the first rotations would triple the handshakes
+		r.swarm.Separate()
+	}
+	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)
+	if err := r.measure(ctx, s, rep); err != nil {
+		return nil, err
+	}
+	rep.summarize()
+	err = r.settle(ctx, rep)
+	rep.Orders, rep.Wrong.Doubled = len(r.orders), int(r.swarm.Doubled.Load())
+	return rep, err
+}
+
+func (r *run) id(i int) string { return r.site.plane.Credentials()[i].Machine }
+
+func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	began := time.Now()
+	wg.Go(func() { rep.Samples = r.record(ctx, began) })
+	wg.Go(func() { r.watch(ctx) })
+	wg.Go(func() { r.assign(ctx) })
+	if err := pause(ctx, r.interval); err != nil {
+		return err
+	}
+	rep.EventS = time.Since(began).Seconds()
+	if err := s.event(r, ctx); err != nil {
+		return err
+	}
+	rep.EventEndS = time.Since(began).Seconds()
+	if err := pause(ctx, time.Duration(r.intervals)*r.interval); err != nil {
+		return err
+	}
+	return r.look(ctx) // the plane must answer at the end, or "no wrong states" would mean nothing
+}
+
+// settle waits until all rotations, log requests and orders are finished. It reports those that are not.
+func (r *run) settle(ctx context.Context, rep *report) error {
+	for end := time.Now().Add(3*r.interval + 2*time.Minute); ; pause(ctx, r.interval/5) {
+		rep.Wrong.Unfinished, rep.MutualTLS = len(r.orders), 0
+		_, err := r.client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+			if m.Credential.Generation < 2 || m.Credential.NextPending || m.Requests.Rotate != nil || m.Requests.Logs != nil {
+				rep.Wrong.Unfinished++
+			}
+			if m.Credential.Kind == wire.KindMTLS {
+				rep.MutualTLS++
+			}
+			return nil
+		})
+		for i, o := range r.orders {
+			if o.State != wire.OrderDone {
+				o, _ = r.client.Order(ctx, o.Machine, o.ID) // a lost order stays unfinished
+				r.orders[i].State = o.State
+			}
+			if o.State == wire.OrderDone {
+				rep.Wrong.Unfinished--
+			}
+		}
+		if err == nil && rep.Wrong.Unfinished == 0 || ctx.Err() != nil || time.Now().After(end) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package swarm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/contrib/port"
+)
+
+// Migrate moves the stopped plane in dir to an empty PostgreSQL database. It returns the file with the DSN.
+func Migrate(ctx context.Context, binary, dir, dsn string) (file string, err error) {
+	file = dir + ".dsn"
+	if err := os.WriteFile(file, []byte(dsn), 0o600); err != nil {
+		return "", err
+	}
+	if out, err := exec.CommandContext(ctx, binary, "migrate", "--from", dir, "--postgres-dsn-file", file).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("planed migrate: %s", out)
+	}
+	return file, nil
+}
+
+// Replica prepares a replica with its own directory and addresses. p must have served from PostgreSQL once.
+// A balancer must forward p.Addr and p.MTLSAddr to the replicas.
+func (p *Plane) Replica(name string, flags ...string) (*Plane, error) {
+	r := &Plane{Dir: p.Dir + "-" + name, binary: p.binary,
+		flags: slices.Concat(p.flags, flags, []string{"--replica-name", name, "--mtls-url", p.MTLS})}
+	if err := errors.Join(r.reserve(), os.Mkdir(r.Dir, 0o700)); err != nil {
+		return nil, err
+	}
+	for _, file := range []string{"plane.json", "replica.key"} {
+		b, err := os.ReadFile(filepath.Join(p.Dir, file))
+		if err == nil {
+			err = os.WriteFile(filepath.Join(r.Dir, file), b, 0o600)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// reserve chooses the addresses of the listeners.
+func (p *Plane) reserve() (err error) {
+	for _, addr := range []*string{&p.Addr, &p.MTLSAddr, &p.Metrics} {
+		if *addr, err = port.Reserve(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

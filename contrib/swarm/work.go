@@ -1,0 +1,72 @@
+package swarm
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/agentd/check"
+	agent "fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/logtext"
+)
+
+// work is the state of a machine's orders. A machine sends the same requests as agentd, but it neither
+// decrypts nor runs an order.
+type work struct {
+	sync.Mutex          // held while the machine works
+	again      bool     // a request has failed, so the machine asks again after the next check
+	done       []string // orders whose result the plane has accepted
+}
+
+var packedLog = sync.OnceValue(func() []byte {
+	packed, _ := logtext.Pack([]byte(strings.Repeat("[INFO] agentd: check succeeded\n", wire.DefaultLogLines)))
+	return packed
+})
+
+// accepted starts the work that the answer to a check asks for.
+func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *wire.CheckAnswer) {
+	w := &m.work
+	if !w.TryLock() {
+		return
+	}
+	orders := a.OrdersWaiting || w.again
+	if !orders && a.Requests.Logs == nil {
+		w.Unlock()
+		return
+	}
+	s.wg.Go(func() {
+		defer w.Unlock()
+		plane, cred, err := loop.Connect()
+		if err != nil {
+			return
+		}
+		defer plane.Close()
+		client := plane.(*counted).Client
+		if at := a.Requests.Logs; at != nil {
+			client.UploadLog(ctx, cred, *at, packedLog(), false) // after an error, the next answer repeats the request
+		}
+		if orders {
+			w.again = s.runOrders(ctx, w, agent.Orders{Client: client, Credential: cred}) != nil
+		}
+	})
+}
+
+func (s *Swarm) runOrders(ctx context.Context, w *work, plane agent.Orders) error {
+	for {
+		offer, err := plane.ClaimOrder(ctx, wire.OrderClaim{Idle: true})
+		if err != nil || offer.ID == "" {
+			return err
+		}
+		if slices.Contains(w.done, offer.ID) {
+			s.Doubled.Add(1)
+		}
+		if _, err := plane.ReportOrder(ctx, offer.ID, wire.OrderReport{State: wire.OrderDone, Exit: new(int)}); err != nil {
+			return err
+		}
+		if w.done = append(w.done, offer.ID); !offer.More {
+			return nil
+		}
+	}
+}
