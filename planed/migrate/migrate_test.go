@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +32,7 @@ func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	golden.Documents(t, map[string]any{"plane-migrated": Report{Schema: Schema, Tables: []Count{{}}, Head: &wire.AuditHead{}}})
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +41,7 @@ func must(t *testing.T, err error) {
 
 // newPlane returns a plane in a file, with machines, a tombstone, orders, a log, a request for approval and a
 // pruned audit log.
-func newPlane(t *testing.T, machines int) Options {
+func newPlane(t testing.TB, machines int) Options {
 	ctx, dir, now, by := t.Context(), t.TempDir(), time.Now().Truncate(time.Second), storetest.Owner
 	_, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: "https://localhost", Owner: "dana", Now: time.Now()})
 	must(t, err)
@@ -58,7 +59,10 @@ func newPlane(t *testing.T, machines int) Options {
 		r, ev := machine.New(wire.NewMachineID(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: key, Labels: map[string]string{"a": "b"}}, now)
 		rows, events = append(rows, r), append(events, ev...)
 	}
-	must(t, s.Import(ctx, rows, events))
+	for part := range slices.Chunk(rows, 5000) {
+		must(t, s.Import(ctx, part, nil))
+	}
+	must(t, s.Import(ctx, nil, events))
 	id := rows[0].ID
 	_, err = s.Check(ctx, store.Check{Machine: id, Check: machine.Check{Presented: machine.Bearer(key), At: now},
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running("disk_floor")), nil }})
@@ -78,7 +82,7 @@ func newPlane(t *testing.T, machines int) Options {
 	return Options{Dir: dir, Pause: func(context.Context) error { return nil }}
 }
 
-func newDatabase(t *testing.T, o *Options) pgtest.Database {
+func newDatabase(t testing.TB, o *Options) pgtest.Database {
 	db := pgtest.NewDatabase(t)
 	o.DSNFile = filepath.Join(t.TempDir(), "dsn")
 	must(t, os.WriteFile(o.DSNFile, []byte(db.DSN()), 0o600))

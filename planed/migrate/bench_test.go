@@ -1,0 +1,20 @@
+package migrate
+
+import (
+	"testing"
+	"time"
+)
+
+// BenchmarkMove measures how long a plane with 100,000 machines and as many audit entries answers 503.
+func BenchmarkMove(b *testing.B) {
+	o := newPlane(b, 100000)
+	for b.Loop() {
+		newDatabase(b, &o)
+		for _, move := range bothWays {
+			start := time.Now()
+			r, err := move(b.Context(), o)
+			must(b, err)
+			b.ReportMetric(time.Since(start).Seconds(), "s-to-"+r.Store)
+		}
+	}
+}
