@@ -96,9 +96,11 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	return r.look(ctx) // the plane must answer at the end, or "no wrong states" would mean nothing
 }
 
-// settle waits until all rotations, log requests and orders are finished. It reports those that are not.
+// settle waits until all rotations, log requests and orders are finished. If they make no more
+// progress, it reports the open ones.
 func (r *run) settle(ctx context.Context, rep *report) error {
-	for end := time.Now().Add(3*r.interval + 2*time.Minute); ; pause(ctx, r.interval/5) {
+	patience, least := 3*r.interval+2*time.Minute, math.MaxInt
+	for end := time.Now().Add(patience); ; pause(ctx, max(time.Second, r.interval/5)) {
 		rep.Wrong.Unfinished, rep.MutualTLS = len(r.orders), 0
 		_, err := r.client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 			if m.Credential.Generation < 2 || m.Credential.NextPending || m.Requests.Rotate != nil || m.Requests.Logs != nil {
@@ -117,6 +119,9 @@ func (r *run) settle(ctx context.Context, rep *report) error {
 			if o.State == wire.OrderDone {
 				rep.Wrong.Unfinished--
 			}
+		}
+		if err == nil && rep.Wrong.Unfinished < least {
+			least, end = rep.Wrong.Unfinished, time.Now().Add(patience)
 		}
 		if err == nil && rep.Wrong.Unfinished == 0 || ctx.Err() != nil || time.Now().After(end) {
 			return err
