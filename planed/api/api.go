@@ -140,6 +140,7 @@ type call struct {
 	leave    func()        // releases the request's slots; nil if it holds none
 	told     bool          // any use of a retiring gate token or URL is attributed to a known machine
 	old      bool          // the request came to a retiring URL
+	machine  bool          // the request has reached machineLane
 
 	made []byte // buffer for the answer to a check
 }
@@ -209,8 +210,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
 			w.Header().Set("Retry-After", strconv.Itoa(retryAfter(err)))
 		}
-		// A machine with an expired certificate needs a new one before it can check.
-		if status == http.StatusServiceUnavailable && (rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate) {
+		if status == http.StatusServiceUnavailable && lostCheck(rt, c, err) {
 			a.Refused()
 		}
 		// Close the connection if it was opened with a machine certificate that is
@@ -229,7 +229,8 @@ func (a *API) serve(rt *Route) http.Handler {
 var closeHeader = []string{"close"}
 
 func (a *API) admitAndRun(rt *Route, c *call) error {
-	lane := rt.Who.lane()
+	lane := a.laneOf(rt, c)
+	c.machine = lane == machineLane
 	if n := a.running[lane].Add(1); n > a.width(lane) && rt.Path != wire.PathHealthz {
 		a.running[lane].Add(-1)
 		a.metrics.shed.Inc()

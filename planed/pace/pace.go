@@ -54,8 +54,10 @@ type Pacer struct {
 	Log    hclog.Logger
 
 	refused atomic.Bool
-	last    record // the record after the last step
-	unsaved bool   // the last step could not update the stored record
+	last    record    // the record after the last step
+	unsaved bool      // the last step could not update the stored record
+	owed    bool      // the stored record lacks a refusal
+	stepped time.Time // time of the last step
 }
 
 // Refused notes that the plane has refused a machine for lack of capacity. It is safe for concurrent use.
@@ -90,16 +92,24 @@ func (p *Pacer) Run(ctx context.Context) {
 func (p *Pacer) Step(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, stepFor)
 	defer cancel()
-	n, was := p.Fleet.CountMachines(), p.Policy.Current()
-	f := facts{policy: p.Policy, interval: p.wanted(n), epoch: p.Fleet.Epoch(), now: p.Now().UTC(), refused: p.refused.Swap(false), empty: n == 0}
+	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
+	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
+	// A store that has lost its database assumes an outage that ends now. That keeps machines present here,
+	// but it must not enter the record, because other replicas may have served all along.
+	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
+		return
+	}
+	if f.refused = p.refused.Swap(false); f.refused { // takes effect at once, because the write can be slow
+		p.Policy.Live.Store(p.last.after(f).pace(was))
+	}
+	f.interval, p.stepped, p.owed = p.wanted(n), now, p.owed || f.refused
 	known, next := p.last, record{}
 	err := p.Update(limited, func(old []byte) ([]byte, error) {
 		if stored, ok := parse(old); ok {
 			known = stored
 		}
-		if p.unsaved {
-			known.spare(p.last.Spared)
-		}
+		f := f
+		f.refused = p.owed
 		next = known.after(f)
 		return json.Marshal(next)
 	})
@@ -113,7 +123,7 @@ func (p *Pacer) Step(ctx context.Context) {
 		f.interval = max(p.Policy.Interval, min(f.interval, known.longest()))
 		next = known.after(f)
 	}
-	p.last, p.unsaved = next, err != nil
+	p.last, p.unsaved, p.owed = next, err != nil, p.owed && err != nil
 	p.Policy.Live.Store(next.pace(f.interval))
 	if f.interval != was {
 		p.Log.Info("the check interval has changed", "interval", f.interval.String(), "machines", n)

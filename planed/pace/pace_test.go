@@ -186,6 +186,39 @@ func TestIntervalGrowsOnlyAfterItIsRecorded(t *testing.T) {
 	}
 }
 
+func TestCutOffReplicaRevivesNoMachine(t *testing.T) {
+	w := newWorld(t, 10, 1000, 1000)
+	last, cut := w.now, w.planes[1]
+	cut.Fleet = cutOff{w, w.now}
+	cut.Refused()
+	w.pass(10 * time.Minute)
+	cut.Fleet = w
+	w.pass(10 * time.Second)
+	w.want(last, wire.Absent)
+}
+
+// cutOff is a store that assumes an outage.
+type cutOff struct {
+	*world
+	since time.Time
+}
+
+func (c cutOff) Epoch() machine.Epoch { return machine.Epoch{Opened: c.now, Alive: c.since} }
+
+func TestLastingTroubleHidesNoDeadMachine(t *testing.T) { // R19
+	w := newWorld(t, 60_000, 1000)
+	last := w.now
+	w.machines = 10
+	for range 30 {
+		w.planes[0].Refused()
+		w.pass(time.Minute)
+		w.restart(3*time.Second, 1000)
+	}
+	if w.want(last, wire.Absent); w.planes[0].Policy.Longest() != 30*time.Second {
+		t.Fatalf("the old interval is still recorded: %s", w.stored)
+	}
+}
+
 func FuzzRecord(f *testing.F) {
 	for _, seed := range []string{"", "{", `{"sent":[{"interval_ns":-1}]}`, `{"sent":[{"interval_ns":60000000000,"ended":"2040-01-01T00:00:00Z"}],"new":1}`} {
 		f.Add([]byte(seed))

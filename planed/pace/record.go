@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 )
 
@@ -22,6 +23,8 @@ type record struct {
 	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
 	Lapsed machine.Cutoff `json:"lapsed,omitzero"`
 	Spared machine.Cutoff `json:"spared,omitzero"`
+	// Down is how long the plane was down since Spared was set. Outages do not count towards maxSpared.
+	Down time.Duration `json:"down_ns,omitzero"`
 }
 
 // sent is an interval that machines may follow.
@@ -37,8 +40,9 @@ type facts struct {
 	interval time.Duration // the interval that this plane is about to send
 	epoch    machine.Epoch
 	now      time.Time
-	refused  bool // this plane has refused a machine since the last step
-	empty    bool // the fleet has no machines
+	stepped  time.Time // time of the previous step of this process, or zero
+	refused  bool      // this plane has refused a machine since the last step
+	empty    bool      // the fleet has no machines
 }
 
 // parse reads a stored record. ok is false if the record is missing or damaged.
@@ -67,9 +71,6 @@ func (r record) present(f facts) machine.Cutoff {
 
 // spare extends r.Spared so that it includes c.
 func (r *record) spare(c machine.Cutoff) {
-	if c.At.IsZero() {
-		return
-	}
 	if r.Spared.At.IsZero() || c.Check.Before(r.Spared.Check) {
 		r.Spared.Check = c.Check
 	}
@@ -87,6 +88,9 @@ func (r record) after(f facts) record {
 
 	// A start counts as a refusal. Machines then stay present even if the plane stops again before they check.
 	if f.epoch.Opened.After(r.Opened) {
+		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
+			r.Down += max(0, f.epoch.Opened.Sub(up))
+		}
 		r.Opened, f.refused = f.epoch.Opened.UTC(), true
 		if f.epoch.Alive.Before(r.Lapsed.At.Add(-time.Minute)) { // the store was restored from an older backup
 			r.Lapsed = machine.Cutoff{}
@@ -94,11 +98,9 @@ func (r record) after(f facts) record {
 	}
 	if f.refused && !f.empty {
 		r.spare(r.present(f))
-		if oldest := f.now.Add(-maxSpared * silence); oldest.After(r.Opened) {
-			r.Spared.Check = later(r.Spared.Check, oldest)
-		}
+		r.Spared.Check = later(r.Spared.Check, f.now.Add(-r.Down-maxSpared*silence))
 	} else if f.now.Sub(r.Spared.At) > silence {
-		r.Spared = machine.Cutoff{}
+		r.Spared, r.Down = machine.Cutoff{}, 0
 	}
 	if f.policy.SilenceAt(f.interval) > silence {
 		r.Lapsed = r.present(f)
@@ -106,11 +108,18 @@ func (r record) after(f facts) record {
 
 	kept := []sent{{Interval: f.interval}}
 	for _, s := range r.Sent {
-		if s.Ended.IsZero() {
-			s.Ended = f.now
+		if s.Interval == f.interval {
+			continue
 		}
-		// A refused machine has not learned the new interval.
-		if s.Interval != f.interval && f.now.Sub(later(s.Ended, r.Spared.At)) <= f.policy.SilenceAt(s.Interval) {
+		if s.Ended.IsZero() {
+			s = sent{min(s.Interval, wire.MaxInterval), f.now} // no machine waits longer
+		}
+		since := s.Ended
+		if r.Spared.Check.Before(s.Ended) { // a spared machine may not have learned the new interval
+			since = later(since, r.Spared.At)
+		}
+		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })
+		if !known && f.now.Sub(since) <= f.policy.SilenceAt(s.Interval) {
 			kept = append(kept, s)
 		}
 	}

@@ -40,7 +40,8 @@ import (
 // exploit this.
 type guard struct {
 	limits limits
-	most   int // maximum weight of all connections; 0: no limit
+	most   int    // maximum weight of all connections; 0: no limit
+	shed   func() // if not nil, called when the limit may have cost a machine its check
 	rounds atomic.Int64
 	mu     sync.Mutex
 	conns  map[*guarded]struct{}
@@ -139,7 +140,11 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 	all = slices.DeleteFunc(all, func(d *guarded) bool { return d == nil })
 	n := 0
 	for ; n < len(all) && g.weight > g.most-g.most/16; n++ {
-		g.remove(all[n])
+		d := all[n]
+		if g.shed != nil && d.kib <= longHeaders && !d.person.Load() && d.state.Load() != int32(http.StateIdle) {
+			g.shed()
+		}
+		g.remove(d)
 	}
 	return all[:n]
 }

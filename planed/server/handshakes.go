@@ -15,13 +15,14 @@ import (
 // off as in an outage. A turn lasts from the client's hello until the plane begins to write its reply. It
 // includes no network I/O, so a slow client cannot hold a turn.
 //
-// People do not wait. fleet, browsers and curl name an application protocol in their hello (ALPN), and agentd
-// names none. This is a hint for fairness, and it grants no rights.
+// People have turns of their own, and are never refused. fleet, browsers and curl name an application protocol
+// in their hello (ALPN), and agentd names none. This is a hint for fairness, and it grants no rights.
 type handshakes struct {
 	turns   chan struct{} // contains one element for each running turn
 	waiting atomic.Int64
 	most    int64  // limit for "waiting"
 	shed    func() // called for each refused connection
+	people  *handshakes
 }
 
 // handshakeWait is the longest wait for a turn. agentd gives up a handshake after ten seconds.
@@ -31,7 +32,9 @@ var errHandshakes = errors.New("too many handshakes")
 
 // newHandshakes returns a queue that uses at most a quarter of the plane's connections.
 func newHandshakes(connections int, shed func()) *handshakes {
-	return &handshakes{turns: make(chan struct{}, 2*runtime.GOMAXPROCS(0)), most: int64(min(1024, connections/4)), shed: shed}
+	turns := 2 * runtime.GOMAXPROCS(0)
+	people := &handshakes{turns: make(chan struct{}, turns), most: int64(connections)}
+	return &handshakes{turns: make(chan struct{}, turns), people: people, most: int64(min(1024, connections/4)), shed: shed}
 }
 
 // admit is the callback tls.Config.GetConfigForClient. It returns no configuration.
@@ -42,9 +45,10 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 	if len(hello.SupportedProtos) > 0 {
 		d.person.Store(true)
-		return nil, nil
-	}
-	if !h.await() {
+		if h = h.people; !h.await() {
+			return nil, nil
+		}
+	} else if !h.await() {
 		h.shed()
 		d.Close() // send no alert, because a machine could take an alert for a refusal of its certificate
 		return nil, errHandshakes

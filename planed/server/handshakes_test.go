@@ -39,7 +39,7 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 			}
 		}
 		want(10, 5)
-		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil {
+		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil || len(h.people.turns) != 1 {
 			t.Fatal(err)
 		}
 		go (<-admitted).Write([]byte("blocks"))
@@ -52,9 +52,12 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 
 func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 	g, h := newGuard(limits{}), newHandshakes(64, nil)
-	g.most = 64
+	shed := 0
+	g.most, g.shed = 64, func() { shed++ }
 	for range 10 {
-		h.admit(greeted(t, g, "h2"))
+		hello := greeted(t, g, "h2")
+		h.admit(hello)
+		hello.Conn.(*guarded).endTurn()
 	}
 	g.rounds.Add(1)
 	for range 200 {
@@ -66,7 +69,7 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 			people++
 		}
 	}
-	if people != g.most/16 {
-		t.Fatalf("people keep %d connections", people)
+	if people != g.most/16 || shed != 200-(len(g.conns)-people) {
+		t.Fatalf("people keep %d connections; %d machines were reported as refused", people, shed)
 	}
 }

@@ -107,8 +107,9 @@ func (s *Server) mtlsConfig() *tls.Config {
 			return err
 		},
 	}
+	queue := newHandshakes(s.guard.most, s.api.ShedConnection)
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if _, err := s.handshakes.admit(hello); err != nil {
+		if _, err := queue.admit(hello); err != nil {
 			return nil, err
 		}
 		c := base.Clone()

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/pace"
 	"fleet.example/fleet/planed/replica"
+	"fleet.example/fleet/planed/store"
 )
 
 // openPacer makes Options.Policy follow the size of the fleet. It must run before the policy is copied.
@@ -35,7 +36,7 @@ func (s *Server) openPacer() {
 func sharedPace(board *replica.Board, file pace.Update) pace.Update {
 	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
 		var failed error
-		next, err := replica.Update(ctx, board, "pace", func(record *[]byte) bool {
+		next, err := replica.Update(store.Urgent(ctx), board, "pace", func(record *[]byte) bool {
 			old := *record
 			if old == nil {
 				file(ctx, func(kept []byte) ([]byte, error) { *record = kept; return kept, nil })
