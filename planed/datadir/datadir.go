@@ -47,16 +47,17 @@ const (
 	fileRootKey         = "root.key"
 	fileIntermediate    = "intermediate.pem"
 	fileIntermediateKey = "intermediate.key"
-	fileRoots           = "roots.pem" // additional trusted roots during a root rotation
+	FileRoots           = "roots.pem" // additional trusted roots during a root rotation
 	fileInvitation      = "owner.invite"
 	FileNotified        = "notified.json"
 	FilePace            = "pace.json"
 	FileReplicaKey      = "replica.key"
+	FileEdition         = "edition.json" // says which SharedFiles a replica last had
 	FileSocket          = "admin.sock"
 )
 
 // SharedFiles are the files that are equal on all replicas of a plane. The keys of roots are not among them.
-var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, fileRoots, nextRoot, nextIntermediate, formerIntermediate}
+var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, nextRoot, nextIntermediate, formerIntermediate}
 
 // invitationLife is how long an owner's invitation is valid.
 const invitationLife = 7 * 24 * time.Hour
@@ -381,7 +382,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	case lost == nil && !owns(key, inter):
 		return nil, fmt.Errorf("the key in %s does not belong to the certificate %s", file, fileIntermediate)
 	}
-	more, err := moreRoots(filepath.Join(dir, fileRoots))
+	more, err := moreRoots(filepath.Join(dir, FileRoots))
 	if err != nil {
 		return nil, err
 	}

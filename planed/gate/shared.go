@@ -101,7 +101,9 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	}
 	use, held := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
-	edited := held.primary != nil && !held.untidy && !found.same(held)
+	// Files that this replica could not write differ anyway. If they have only the newest token, a person did that.
+	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
+	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
 	switch current, ok := arrange(s, pool); {
 	case !ok: // no other replica has run since a restore or a migration, so these files decide
 	case found.primary.version > s.High:

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"os"
 
 	"fleet.example/fleet/core/durable"
 )
@@ -74,7 +75,9 @@ func (n *Notifier) save() {
 	}
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Duty != nil {
-		err = n.Duty.Save(context.Background(), n.term, b) // also while the plane stops
+		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // also while the plane stops
+			os.Remove(n.File) // after a restore, the outdated file would repeat old events
+		}
 	} else if err == nil {
 		err = durable.WriteFile(n.File, b, 0o600)
 	}

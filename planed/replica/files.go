@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,19 +17,21 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store"
 )
 
 const recordFiles = "files"
 
 // Files keeps plane.json and the files of the certificate authority equal on all replicas.
 //
-// The record has the current files, and a digest of every content that they ever had. A directory that
-// differs from the record is either ahead or outdated. It is ahead only if none of its files has a former
-// content, and if it lacks no file that another replica added. A directory that is ahead replaces the
-// record. An outdated directory takes the files of the record. A crash in the middle of that leaves
-// the directory outdated, so the next start repeats the work.
+// The record has the current files. Each directory notes which edition of them it last had. A directory
+// that differs from the record replaces the record in two cases: it had the current edition and was then
+// changed, or it had a later edition than a restored database has. A change that brings back a former
+// content does not count, because an old deployment looks like that. In all other cases, the directory
+// takes the files of the record. It notes the edition last, so the next start repeats interrupted work.
 type Files struct {
 	Board *Board
 	Dir   string
@@ -37,7 +40,7 @@ type Files struct {
 	Taken func()
 
 	mu     sync.Mutex
-	agreed contents // the last files that both Dir and the record had; nil if unknown
+	agreed contents // the last files that both Dir and the record had; nil while they must be compared
 }
 
 // contents maps the name of each existing file to its content.
@@ -45,7 +48,19 @@ type contents map[string][]byte
 
 func (c contents) equal(other contents) bool { return maps.EqualFunc(c, other, bytes.Equal) }
 
+// edition identifies one set of files. It is the content of datadir.FileEdition.
+type edition struct {
+	Number int64  `json:"number"`
+	Digest string `json:"digest"`
+}
+
+func (c contents) digest() string {
+	b, _ := json.Marshal(c) // cannot fail, and sorts the names
+	return contentID("", b)
+}
+
 type filesRecord struct {
+	Edition edition  `json:"edition"`
 	Current contents `json:"current"`
 	Known   []string `json:"known"` // see contentID
 }
@@ -58,21 +73,33 @@ func (r *filesRecord) knows(name string, content []byte) bool {
 	return slices.Contains(r.Known, contentID(name, content))
 }
 
-// outdates reports whether the local files are older than the record.
-func (r *filesRecord) outdates(local, agreed contents) bool {
-	return slices.ContainsFunc(datadir.SharedFiles, func(name string) bool {
-		if local[name] == nil {
-			return r.Current[name] != nil && !agreed.equal(r.Current)
+// revertedBy reports whether a local file has a former content. FileRoots is exempt, so that a person can
+// always withdraw trust.
+func (r *filesRecord) revertedBy(local contents) bool {
+	for name, b := range local {
+		if name != datadir.FileRoots && !bytes.Equal(b, r.Current[name]) && (r.knows(name, b) || precedes(b, r.Current[name])) {
+			return true
 		}
-		return !bytes.Equal(local[name], r.Current[name]) && r.knows(name, local[name])
-	})
+	}
+	return false
+}
+
+// precedes reports whether a certificate or a plane.json shows by itself that it is older than the current
+// one. After a restore, the record no longer knows the former contents.
+func precedes(local, current []byte) bool {
+	if a, err := ca.DecodeCert(local); err == nil {
+		b, err := ca.DecodeCert(current)
+		return err == nil && a.NotBefore.Before(b.NotBefore)
+	}
+	var a, b datadir.Plane
+	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.Former, a.URL) && !slices.Contains(a.Former, b.URL)
 }
 
 // Follow takes the files if another replica has changed them.
 func (f *Files) Follow(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r, err := Update(ctx, f.Board, recordFiles, func(*filesRecord) bool { return false })
+	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(*filesRecord) bool { return false })
 	if err != nil || f.agreed != nil && f.agreed.equal(r.Current) {
 		return err
 	}
@@ -98,15 +125,23 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 			return err
 		}
 	}
+	var had edition
+	note := filepath.Join(f.Dir, datadir.FileEdition)
+	if b, err := durable.ReadPrivate(note, 1<<10); err != nil || json.Unmarshal(b, &had) != nil {
+		had = edition{} // the directory then takes the files
+	}
 	var unusable error
-	r, err := Update(ctx, f.Board, recordFiles, func(r *filesRecord) bool {
-		if local.equal(r.Current) || r.outdates(local, f.agreed) && !(rotated && f.agreed.equal(r.Current)) {
+	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(r *filesRecord) bool {
+		ahead := r.Current == nil || had.Number > r.Edition.Number || had == r.Edition && (rotated || !r.revertedBy(local))
+		if !ahead || local.equal(r.Current) {
 			return false
 		}
 		if unusable = f.usable(); unusable != nil {
 			return false
 		}
-		r.Current = local
+		if r.Current, r.Edition = local, had; had.Digest != local.digest() {
+			r.Edition = edition{had.Number + 1, local.digest()}
+		}
 		for name, content := range local {
 			if !r.knows(name, content) {
 				r.Known = append(r.Known, contentID(name, content))
@@ -124,8 +159,17 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		f.Log.Error("cannot use the files in the data directory", "error", unusable.Error())
 	}
 	if !local.equal(r.Current) {
+		if had == r.Edition {
+			f.Log.Warn("files in the data directory were set back or damaged; replacing them with the files of the plane")
+		}
 		if err := f.take(&r, local); err != nil {
 			return fmt.Errorf("cannot take the files of the other replicas: %w", err)
+		}
+	}
+	if had != r.Edition {
+		b, _ := json.Marshal(r.Edition) // cannot fail
+		if err := durable.WriteFile(note, b, 0o600); err != nil {
+			return err
 		}
 	}
 	f.agreed = r.Current

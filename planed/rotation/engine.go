@@ -109,7 +109,7 @@ type Engine struct {
 
 	kick chan struct{}
 
-	pass     sync.Mutex // only one pass runs at a time
+	pass     sync.Mutex // held while the Material is in use
 	proved   time.Time  // StartedAt of the rotation in which this plane last verified that it refuses the retired value
 	turned   bool       // value of Run.Back when proved was set
 	reported time.Time
@@ -259,6 +259,8 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if err := e.report(ctx, s, versions); err != nil {
 		return s, false, err
 	}
+	e.pass.Unlock() // counting a large fleet is slow, and CatchUp must not wait for it
+	defer e.pass.Lock()
 	f, err := e.facts(ctx, s)
 	if err != nil {
 		return s, false, err

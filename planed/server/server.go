@@ -369,7 +369,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	s.wg.Go(func() { s.guard.run(work) })
 	s.wg.Go(func() { s.pacer.Run(work) })
 	for _, e := range s.engines {
-		s.wg.Go(func() { e.Run(work) })
+		s.wg.Go(func() { e.Run(store.Urgent(work)) })
 	}
 	if s.sink != nil {
 		s.wg.Go(func() { s.sink.Run(work, auditSource{s.store}) })

@@ -103,7 +103,7 @@ func retry(once bool, f func() error) error {
 // withConn lends a connection to f, and rolls back an unfinished transaction.
 func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	pool := s.pool
-	if m.checks || store.IsUrgent(ctx) {
+	if m.checks || store.IsUrgent(ctx) && m.limit == 0 && !m.lock { // scans and the lock can take long
 		pool = s.checks
 	}
 	wait, cancel := context.WithTimeout(ctx, answerFor)
