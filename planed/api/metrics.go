@@ -251,7 +251,11 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 	if s.Running() {
 		in = s.Run.Step
 		stepAge, age = c.now().Sub(s.Run.StepAt).Seconds(), c.now().Sub(s.Run.StartedAt).Seconds()
-		behind = e.Store.Tally(kind, s.Moved, s.Left).Behind
+		tally, err := e.Store.Tally(ctx, kind, s.Moved, s.Excluded())
+		if err != nil {
+			return
+		}
+		behind = tally.Behind
 	}
 	for _, step := range []string{wire.RotationIdle, wire.StepWiden, wire.StepRoll, wire.StepProve, wire.StepNarrow} {
 		v := 0.0
@@ -283,7 +287,10 @@ var (
 func (*expiries) Describe(ch chan<- *prometheus.Desc) { ch <- expiriesDesc }
 
 func (c *expiries) Collect(ch chan<- prometheus.Metric) {
-	n := c.store.Certificates(c.now(), expiryBounds)
+	n, err := c.store.Certificates(c.now(), expiryBounds)
+	if err != nil {
+		return
+	}
 	buckets := make(map[float64]uint64, len(expiryBounds))
 	for i, b := range expiryBounds {
 		buckets[b.Seconds()] = n.Within[i]

@@ -51,7 +51,11 @@ func (a *API) addStragglers(c *call, doc *wire.Overview) error {
 			return err
 		}
 		if s.Running() {
-			doc.Stragglers[kind] = a.Store.Tally(kind, s.Moved, s.Left).Behind
+			tally, err := a.Store.Tally(c.ctx(), kind, s.Moved, s.Excluded())
+			if err != nil {
+				return err
+			}
+			doc.Stragglers[kind] = tally.Behind
 		}
 	}
 	return nil

@@ -98,7 +98,11 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 	}
 	skipped := int64(0)
 	if signing != nil { // a higher version may have been reported since the person signed
-		skipped = min(signing.Version-1, a.reported(kind))
+		high, err := a.reported(c.ctx(), kind)
+		if err != nil {
+			return nil, err
+		}
+		skipped = min(signing.Version-1, high)
 	}
 	for _, who := range req.Leave {
 		if err := a.leaves(c.ctx(), who); err != nil {
@@ -162,8 +166,14 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
 		Target: s.Target(), Retiring: s.Retiring(), Problem: e.Problem(),
 		Leave: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
-	tally := a.Store.Tally(e.Kind, s.Moved, s.Left)
-	callers := a.Store.Callers(e.Kind)
+	tally, err := a.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
+	if err != nil {
+		return doc, err
+	}
+	callers, err := a.Store.Callers(ctx, e.Kind)
+	if err != nil {
+		return doc, err
+	}
 	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, Left: tally.Left}
 	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat()}
 	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat().Seconds()}
@@ -181,7 +191,13 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	for _, r := range replicas {
 		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ID, Versions: r.Versions, At: wire.Time{Time: r.At}})
 	}
-	a.signedView(&doc, s)
+	if e.Kind != wire.MaterialGate {
+		high, err := a.reported(ctx, e.Kind)
+		if err != nil {
+			return doc, err
+		}
+		a.signedView(&doc, s, high)
+	}
 	r := s.Run
 	if r == nil {
 		return doc, nil

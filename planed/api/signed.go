@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -146,27 +147,24 @@ func conflict(format string, args ...any) error {
 // reported returns the highest version of signed material that a machine has reported. A compromised machine
 // can report any version, so the result is capped below wire.HighestVersion, which leaves room to sign the next
 // version.
-func (a *API) reported(kind string) (high int64) {
+func (a *API) reported(ctx context.Context, kind string) (high int64, err error) {
 	most := wire.HighestVersion(a.Now()) - 1
-	a.Store.Tally(kind, func(version int64) bool {
+	_, err = a.Store.Tally(ctx, kind, func(version int64) bool {
 		high = max(high, min(version, most))
 		return true
-	}, func(string) bool { return false })
-	return high
+	}, nil)
+	return high, err
 }
 
 // signedView adds the values that a person needs to sign the next statement.
-func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State) {
-	if doc.Kind == wire.MaterialGate {
-		return
-	}
+func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported int64) {
 	value := func(g rotation.Signed) string {
 		if st, _, err := signed.Read(doc.Kind, g); err == nil {
 			return st.Value()
 		}
 		return ""
 	}
-	doc.Next, doc.Planes = max(s.High, a.reported(doc.Kind))+1, a.ownURLs()
+	doc.Next, doc.Planes = max(s.High, reported)+1, a.ownURLs()
 	doc.Value = a.inUse(doc.Kind)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)

@@ -62,10 +62,10 @@ type Store interface {
 	Steer(ctx context.Context, kind string, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error)
 	// Tally counts the machines by the version that they presented last, and finds
 	// the last use of the retiring version. The callback "moved" reports whether a version is equivalent
-	// to the target, and "left" reports whether a machine is excluded with --leave.
-	Tally(kind string, moved func(version int64) bool, left func(machine string) bool) Tally
+	// to the target, and "leave" lists the machines that are excluded with --leave.
+	Tally(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
 	// Callers returns the uses of the retiring version by unknown callers, grouped by path.
-	Callers(kind string) []Caller
+	Callers(ctx context.Context, kind string) ([]Caller, error)
 	// Behind returns the sorted IDs of up to "limit" machines that are not on the target version yet. See
 	// Tally for "moved".
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
@@ -179,10 +179,11 @@ func (e *Engine) reload(ctx context.Context) error {
 // Run calls Pass repeatedly until the context ends.
 func (e *Engine) Run(ctx context.Context) {
 	for {
+		began := time.Now()
 		running := e.Pass(ctx)
 		wait := idleEvery
 		if running {
-			wait = e.Pause
+			wait = max(e.Pause, min(4*time.Since(began), reportEvery)) // counting a large fleet keeps the store busy
 		} else if e.Problem() != "" {
 			wait = time.Second // the state could not be read
 		}
@@ -269,10 +270,11 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	e.waiting = s.WaitsFor(f, e.Now())
 	e.mu.Unlock()
 	step, back, proved := s.Run.Step, s.Run.Back, s.Run.ProvedAt
+	run := s.Run // after a time-out, the function below can run while s is overwritten
 	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
-		if !now.Running() || !now.Run.StartedAt.Equal(s.Run.StartedAt) || now.Run.Step != step || now.Run.Back != back ||
-			!slices.Equal(now.Run.Leave, s.Run.Leave) {
+		if !now.Running() || !now.Run.StartedAt.Equal(run.StartedAt) || now.Run.Step != step || now.Run.Back != back ||
+			!slices.Equal(now.Run.Leave, run.Leave) {
 			return nil, nil
 		}
 		ev, _ := now.Advance(f, e.Now())
@@ -334,9 +336,16 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 		return f, err
 	}
 	f.Hear(s.Run, replicas)
-	t := e.Store.Tally(e.Kind, s.Moved, s.Left)
+	t, err := e.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
+	if err != nil {
+		return f, err
+	}
 	f.Behind, f.Last = t.Behind, t.Last
-	for _, c := range e.Store.Callers(e.Kind) {
+	callers, err := e.Store.Callers(ctx, e.Kind)
+	if err != nil {
+		return f, err
+	}
+	for _, c := range callers {
 		if !s.Left(c.Path) && c.Last.After(f.Last) {
 			f.Last = c.Last
 		}
@@ -356,7 +365,11 @@ func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range e.Store.Callers(e.Kind) {
+	callers, err := e.Store.Callers(ctx, e.Kind)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range callers {
 		if len(names) < MaxNamed && e.Now().Sub(c.Last) <= e.Flat() {
 			names = append(names, c.Path)
 		}

@@ -33,9 +33,11 @@ func (s *shared) Steer(_ context.Context, _ string, _ secret.Digest, f func(*Sta
 	return c.Clone(), nil
 }
 
-func (s *shared) Tally(string, func(int64) bool, func(string) bool) Tally { return s.tally }
-func (s *shared) Callers(string) []Caller                                 { return s.callers }
-func (s *shared) Since() time.Time                                        { return s.since }
+func (s *shared) Tally(context.Context, string, func(int64) bool, []string) (Tally, error) {
+	return s.tally, nil
+}
+func (s *shared) Callers(context.Context, string) ([]Caller, error) { return s.callers, nil }
+func (s *shared) Since() time.Time                                  { return s.since }
 func (s *shared) Behind(context.Context, string, func(int64) bool, int) ([]string, error) {
 	return []string{"m_a"}, nil
 }

@@ -432,7 +432,15 @@ func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, 
 }
 
 // Left reports whether this machine or path was excluded with Leave.
-func (s *State) Left(who string) bool { return s.Running() && slices.Contains(s.Run.Leave, who) }
+func (s *State) Left(who string) bool { return slices.Contains(s.Excluded(), who) }
+
+// Excluded returns the machines and paths for which Left is true.
+func (s *State) Excluded() []string {
+	if !s.Running() {
+		return nil
+	}
+	return s.Run.Leave
+}
 
 // Facts are what Advance needs to know to decide about the next step.
 type Facts struct {

@@ -125,7 +125,11 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 	o := s.opts
 	if o.MTLSListen == "" {
 		// Machines that use mutual TLS can only use this listener.
-		if n := s.store.Certificates(time.Now(), nil).Machines; n > 0 {
+		certified, err := s.store.Certificates(time.Now(), nil)
+		if err != nil {
+			return nil, err
+		}
+		if n := certified.Machines; n > 0 {
 			return nil, fault.New(fault.Refused, "mtls_listener_missing", "%d machines use mutual TLS and could not connect without --mtls-listen", n).
 				WithHint("start the plane with --mtls-listen ADDR; to stop using mutual TLS, first run fleet rotate --kind bearer MACHINE… for these machines")
 		}

@@ -161,7 +161,7 @@ type Machines interface {
 	Rotations(p machine.Policy) Rotations
 	// Certificates returns a histogram of the remaining lifetimes of machine certificates, without reading the
 	// disk. The "within" argument lists the upper bounds of the buckets, in ascending order.
-	Certificates(now time.Time, within []time.Duration) Certificates
+	Certificates(now time.Time, within []time.Duration) (Certificates, error)
 }
 
 // Certificates is a histogram of remaining certificate lifetimes. It covers the latest certificate of each

@@ -58,9 +58,9 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 	c := t.Bucket([]byte(table)).Cursor()
 	step := c.Next
 	k, v := c.Seek(r.Prefix)
-	if r.Reverse {
+	if r.Before != nil {
 		step = c.Prev
-		if k, _ = c.Seek(r.Before); k == nil || r.Before == nil {
+		if k, _ = c.Seek(r.Before); k == nil {
 			k, v = c.Last()
 		} else {
 			k, v = c.Prev()

@@ -1,6 +1,7 @@
 package bolt
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -357,9 +358,10 @@ func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
 	}
-	if err := s.FlushTokens(ctx); err != nil {
-		return err
-	}
+	return cmp.Or(s.flushTimes(ctx), s.FlushTokens(ctx))
+}
+
+func (s *Store) flushTimes(ctx context.Context) error {
 	return s.do(ctx, func(t *tx) error {
 		now := s.opts.Now()
 		idle := true

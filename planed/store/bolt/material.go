@@ -3,6 +3,7 @@ package bolt
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 
 // Tally counts how many machines have moved to the target version and how many are behind, ignoring deleted
 // ones. It locks one shard at a time, for microseconds.
-func (s *Store) Tally(kind string, here func(int64) bool, left func(string) bool) (n rotation.Tally) {
+func (s *Store) Tally(_ context.Context, kind string, here func(int64) bool, leave []string) (n rotation.Tally, _ error) {
 	uses := s.usesOf(kind)
 	for i := range s.shards {
 		sh := &s.shards[i]
@@ -23,11 +24,11 @@ func (s *Store) Tally(kind string, here func(int64) bool, left func(string) bool
 			if h.Credential.Deleted {
 				continue
 			}
-			ledger.Count(&n, here(h.Holds(kind)), uses.of(h.index), func() bool { return left(idOf(k)) })
+			ledger.Count(&n, 1, here(h.Holds(kind)), uses.of(h.index), func() bool { return slices.Contains(leave, idOf(k)) })
 		}
 		sh.mu.Unlock()
 	}
-	return n
+	return n, nil
 }
 
 // Behind returns the IDs of machines that have not moved to the target version.

@@ -140,7 +140,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	steer(func(st *rotation.State) ([]audit.Event, error) {
 		return st.Start(rotation.Begin{By: "person:dana"}, now)
 	})
-	tally := s.Tally(wire.MaterialGate, func(v int64) bool { return v == 2 }, func(string) bool { return false })
+	tally, _ := s.Tally(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
 	if tally.Moved != 0 || tally.Behind != tally.All || tally.All < 2 {
 		t.Fatalf("%+v", tally)
 	}

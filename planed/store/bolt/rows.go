@@ -130,7 +130,7 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 }
 
 // Certificates counts the machine certificates. It locks one shard at a time.
-func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certificates {
+func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certificates, error) {
 	out := store.Certificates{Within: make([]uint64, len(within))}
 	for i := range s.shards {
 		sh := &s.shards[i]
@@ -151,7 +151,7 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certif
 		}
 		sh.mu.Unlock()
 	}
-	return out
+	return out, nil
 }
 
 // cool removes a dropped tombstone from memory.

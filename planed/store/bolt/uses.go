@@ -1,6 +1,7 @@
 package bolt
 
 import (
+	"context"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -156,7 +157,7 @@ func (s *Store) CallerUsed(kind, path string, now time.Time) {
 }
 
 // Callers returns the uses by unidentified callers, sorted by API path.
-func (s *Store) Callers(kind string) []rotation.Caller {
+func (s *Store) Callers(_ context.Context, kind string) ([]rotation.Caller, error) {
 	u := s.usesOf(kind)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -165,7 +166,7 @@ func (s *Store) Callers(kind string) []rotation.Caller {
 		out = append(out, c)
 	}
 	slices.SortFunc(out, func(a, b rotation.Caller) int { return strings.Compare(a.Path, b.Path) })
-	return out
+	return out, nil
 }
 
 func (u *uses) load(t *bbolt.Tx) error {

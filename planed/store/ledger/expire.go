@@ -19,14 +19,22 @@ const TombstonesFor = 400 * 24 * time.Hour
 // it every hour, so a failure needs no handling.
 func (s *Ledger) Expire(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error {
-		return errors.Join(t.pruneLogs(now),
+		return errors.Join(
 			delWhere(t, Approvals, func(r enrolledRecord) bool { return !now.Before(r.ExpiresAt) }),
 			delWhere(t, Guesses, func(r guessRecord) bool { return len(r.At) == 0 || now.Sub(r.At[len(r.At)-1]) >= enroll.Window }),
 			delWhere(t, Sessions, func(r sessionRecord) bool { return !now.Before(r.ExpiresAt) }),
 			delWhere(t, Tokens, func(r tokenRecord) bool { return now.Sub(r.ExpiresAt) >= ExpiredTokensFor }),
 			delWhere(t, Invitations, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))
 	})
+	s.inGroups(ctx, func(t *tx) (int, error) { return t.pruneLogs(now) })
 	s.pruneOrders(ctx, now)
+}
+
+// inGroups repeats a transaction until it fails or removes less than a full group.
+func (s *Ledger) inGroups(ctx context.Context, remove func(*tx) (int, error)) {
+	for n := perGroup; n == perGroup; {
+		n, _ = doFor(ctx, s, remove)
+	}
 }
 
 // Pruning returns the event that records a removal of audit entries, or store.ErrAuditCopy. first is the number

@@ -41,10 +41,9 @@ type Backend interface {
 
 // Range selects records for Reader.Scan. The zero value selects all, in ascending order of their keys.
 type Range struct {
-	Prefix  []byte // the start of the keys; not with Reverse
-	Reverse bool
-	Before  []byte // only lower keys; only with Reverse
-	Hint    []byte // the store may skip values that do not contain this text
+	Prefix []byte // the start of the keys
+	Before []byte // only lower keys, in descending order; not with Prefix
+	Hint   []byte // the store may skip values that do not contain this text
 }
 
 // Reader reads records. Keys and values are valid until the transaction ends.

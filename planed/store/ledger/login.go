@@ -122,7 +122,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 		t.Put(Sessions, []byte(l.Session.Hex()), mustJSON(rec))
 		out = person.person(name)
 		if !e.exists { // a removed person with the same name may have left orders behind
-			if _, err := s.endOpen(t, "", waitingOf(name), lockedOut(store.PersonChange{By: machine.By{Actor: actor}, At: l.At})); err != nil {
+			if _, err := s.endLeftBehind(t, store.PersonChange{By: machine.By{Actor: actor}, At: l.At, Name: name}); err != nil {
 				return err
 			}
 		}

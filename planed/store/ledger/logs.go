@@ -3,6 +3,7 @@ package ledger
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
 
 	"fleet.example/fleet/core/wire"
@@ -71,19 +72,25 @@ func (t *tx) dropLog(id string) {
 	t.Delete(Logs, []byte(id))
 }
 
-// pruneLogs removes the expired logs.
-func (t *tx) pruneLogs(now time.Time) error {
+// pruneLogs removes a group of expired logs.
+func (t *tx) pruneLogs(now time.Time) (int, error) {
 	var expired []string
 	err := each(t.Tx, Logs, func(id string, r logRecord) error {
 		if r.expired(now) {
 			expired = append(expired, id)
 		}
+		if len(expired) == perGroup {
+			return errEnough
+		}
 		return nil
 	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return 0, err
+	}
 	for _, id := range expired {
 		t.dropLog(id)
 	}
-	return err
+	return len(expired), nil
 }
 
 // Log implements store.Logs.

@@ -174,19 +174,19 @@ func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.
 	return standing, done || !accepted(standing), err
 }
 
-// Count adds a machine to a tally. moved says whether the machine has the target version. left is called only
-// for a machine that could delay the rotation.
-func Count(n *rotation.Tally, moved bool, u machine.Uses, left func() bool) {
-	n.All++
+// Count adds machines to a tally. moved says whether they have the target version. left is called only if they
+// could delay the rotation.
+func Count(n *rotation.Tally, machines int, moved bool, u machine.Uses, left func() bool) {
+	n.All += machines
 	n.Uses += u.Count
 	excluded := (!moved || u.Count > 0) && left()
 	switch {
 	case moved:
-		n.Moved++
+		n.Moved += machines
 	case excluded:
-		n.Left++
+		n.Left += machines
 	default:
-		n.Behind++
+		n.Behind += machines
 	}
 	if !excluded && u.Last.After(n.Last) {
 		n.Last = u.Last

@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/wire"
@@ -53,11 +55,7 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 		err := s.backend.View(ctx, func(t Reader) error {
 			more = false
 			own, n := []byte(`"`+by.Person+`"`), 0
-			span := Range{Reverse: true, Hint: []byte(cmp.Or(f.Machine, f.ID))}
-			if next != 0 {
-				span.Before = SeqKey(next)
-			}
-			err := t.Scan(Orders, span, func(k, v []byte) error {
+			err := olderOrders(t, f.Machine, next, func(k, v []byte) error {
 				if len(all) == f.Limit || n == orderScan {
 					more = n == orderScan && len(all) < f.Limit
 					return errEnough
@@ -66,7 +64,7 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 				// Decoding all orders would take too long. Skip those whose JSON does not contain
 				// the values of the filter.
 				next = binary.BigEndian.Uint64(k)
-				if !bytes.Contains(v, []byte(f.Machine)) || !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
+				if !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
 					f.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
 					return nil
 				}
@@ -96,43 +94,50 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 	return all, next, nil
 }
 
+// olderOrders calls f for the records of a machine's orders that have a lower number than before, newest first. An
+// empty machine and the number 0 select all.
+func olderOrders(t Reader, machine string, before uint64, f func(key, value []byte) error) error {
+	end := SeqKey(cmp.Or(before, math.MaxUint64))
+	if machine == "" {
+		return t.Scan(Orders, Range{Before: end}, f)
+	}
+	var keys [][]byte
+	err := t.Scan(OrderIDs, Range{Prefix: []byte(machine)}, func(_, key []byte) error {
+		if bytes.Compare(key, end) < 0 {
+			keys = append(keys, key)
+		}
+		return nil
+	})
+	slices.SortFunc(keys, bytes.Compare)
+	for i := len(keys) - 1; err == nil && i >= 0; i-- {
+		err = f(keys[i], t.Get(Orders, keys[i]))
+	}
+	return err
+}
+
 // pruneOrders ends waiting orders that have expired or whose submitter is locked. It also deletes the records
 // of orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
 func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
-	s.endMany(ctx, func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) },
+	s.endMany(ctx, fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	for {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endLocked(t, now) })
-		if err != nil || n < orderGroup {
-			break
-		}
-	}
-	for {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.dropOrders(t, now) })
-		if err != nil || n < orderGroup {
-			return
-		}
-	}
+	s.endMany(ctx, waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
 }
 
-// endLocked ends waiting orders whose submitter is locked.
-func (s *Ledger) endLocked(t *tx, now time.Time) (int, error) {
+// waitingOfLocked selects the waiting orders whose submitter is locked.
+func waitingOfLocked(t Reader) func(order.Entry) bool {
 	locked := map[string]bool{}
-	err := each(t.Tx, Persons, func(name string, r personRecord) error {
+	each(t, Persons, func(name string, r personRecord) error { // an unreadable person keeps the orders
 		locked[name] = r.locked()
 		return nil
 	})
-	if err != nil {
-		return 0, err
-	}
-	return s.endSome(t, "", orderGroup, func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] },
-		func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+	return func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] }
 }
 
 // VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
 // the backup. It returns their number.
 func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
-	return s.endMany(ctx, func(order.Entry) bool { return true },
+	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
 		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
 }
 
@@ -146,7 +151,7 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 		}
 		// This order and all later ones are too recent to delete. A negative age proves nothing about later
 		// orders, because it means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == orderGroup {
+		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == perGroup {
 			return errEnough
 		}
 		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {

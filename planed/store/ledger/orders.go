@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -220,48 +218,67 @@ func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order
 	return nil
 }
 
-// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended. An empty
-// machine ID selects all machines.
+// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended.
 func (s *Ledger) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
-	return s.endSome(t, machine, math.MaxInt, is, end)
-}
-
-// endSome is like endOpen, but stops after the given number of orders.
-func (s *Ledger) endSome(t *tx, machine string, most int, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (n int, err error) {
-	found := map[string][]order.Entry{}
-	err = EachOpen(t.Tx, machine, func(machine string, e order.Entry) error {
-		if is(e) {
-			found[machine] = append(found[machine], e)
-			if n++; n == most {
-				return errEnough
-			}
-		}
-		return nil
-	})
-	if err != nil && !errors.Is(err, errEnough) {
+	queue, err := queueOf(t.Tx, machine)
+	if queue = slices.DeleteFunc(queue, func(e order.Entry) bool { return !is(e) }); err != nil || len(queue) == 0 {
 		return 0, err
 	}
-	for _, machine := range slices.Sorted(maps.Keys(found)) {
-		if err := errors.Join(s.changeOrders(t, found[machine], end), s.requeue(t, machine)); err != nil {
-			return n, err
-		}
-	}
-	return n, nil
+	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.requeue(t, machine))
 }
 
-// orderGroup is the maximum number of orders that endMany or dropOrders changes in one transaction.
-const orderGroup = 500
-
-// endMany is like endOpen for all machines, but uses several transactions, so that other changes do
-// not have to wait long.
-func (s *Ledger) endMany(ctx context.Context, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
-	for {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endSome(t, "", orderGroup, is, end) })
-		total += n
-		if err != nil || n < orderGroup {
+// endAll is like endOpen for several machines.
+func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
+	for _, machine := range slices.Compact(slices.Clone(machines)) {
+		n, err := s.endOpen(t, machine, is, end)
+		if total += n; err != nil {
 			return total, err
 		}
 	}
+	return total, nil
+}
+
+// findOpen returns the machine of each unfinished order that matches the predicate. If submitter is not empty,
+// the store may skip the orders of others.
+func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines []string, err error) {
+	err = t.Scan(OpenOrders, Range{Hint: []byte(submitter)}, func(k, v []byte) error {
+		machine, e, err := DecodeOpen(k, v)
+		if err == nil && is(e) {
+			machines = append(machines, machine)
+		}
+		return err
+	})
+	return machines, err
+}
+
+// endLeftBehind cancels the waiting orders that an interrupted lock or removal of a person has left behind.
+func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
+	machines, err := findOpen(t, c.Name, waitingOf(c.Name))
+	if err != nil {
+		return 0, err
+	}
+	return s.endAll(t, machines, waitingOf(c.Name), lockedOut(c))
+}
+
+// perGroup is about how many orders or logs one transaction ends or removes.
+const perGroup = 200
+
+// endMany is like endOpen for all machines. It searches outside the writer and uses several transactions, so that
+// other changes do not have to wait long. selects returns the predicate for one transaction.
+func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
+	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, "", selects(t)) })
+	for group := range slices.Chunk(machines, perGroup) {
+		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endAll(t, group, selects(t), end) })
+		if total += n; err != nil {
+			return total, err
+		}
+	}
+	return total, err
+}
+
+// fixed passes a predicate that reads nothing to endMany.
+func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
+	return func(Reader) func(order.Entry) bool { return is }
 }
 
 // CancelOrder implements store.Orders.

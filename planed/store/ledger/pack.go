@@ -10,7 +10,10 @@ import (
 
 // A store with several replicas keeps a Hot in two binary values. The summary is derived from the row and
 // changes with it. The pulse changes with every request. New fields go at the end, where an older planed ignores
-// them.
+// them. A value that an older planed wrote lacks them, and they read as zero.
+
+// The lengths of the first format. A shorter value is damaged.
+const minSummary, minPulse = 346, 106
 
 func (h *Hot) summaryFields() [25]any {
 	c, k := &h.Credential, &h.Credential.Keys
@@ -39,11 +42,13 @@ func (h *Hot) Pulse() []byte {
 // Unpack reads a summary and a pulse.
 func (h *Hot) Unpack(summary, pulse []byte) error {
 	s, p := h.summaryFields(), h.pulseFields()
-	whole := unpack(pulse, p[:])
-	suspected := h.two
-	if !unpack(summary, s[:]) || !whole {
+	if len(summary) < minSummary || len(pulse) < minPulse {
 		return errors.New("the summary of a machine is damaged")
 	}
+	*h = Hot{Orders: h.Orders}
+	unpack(pulse, p[:])
+	suspected := h.two
+	unpack(summary, s[:])
 	if suspected && !h.two { // as in Warm
 		h.lines = machine.Lines{}
 	}
@@ -64,22 +69,17 @@ func pack(b []byte, fields []any) []byte {
 	return b
 }
 
-func unpack(b []byte, fields []any) (whole bool) {
+func unpack(b []byte, fields []any) {
 	for _, field := range fields {
 		var n int
-		var err error
 		switch v := field.(type) {
 		case *secret.Digest:
 			n = copy(v[:], b)
 		case *[16]byte:
 			n = copy(v[:], b)
-		default: // a number is last, so a short value always fails here
-			n, err = binary.Decode(b, binary.BigEndian, v)
-		}
-		if err != nil {
-			return false
+		default:
+			n, _ = binary.Decode(b, binary.BigEndian, v) // a missing field stays zero
 		}
 		b = b[n:]
 	}
-	return true
 }

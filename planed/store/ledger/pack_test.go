@@ -18,7 +18,7 @@ func FuzzPackedHotKeepsEveryField(f *testing.F) {
 	f.Fuzz(func(t *testing.T, summary, pulse []byte) {
 		var h, again Hot
 		err := h.Unpack(summary, pulse)
-		if short := len(summary) < len(zero.Summary()) || len(pulse) < len(zero.Pulse()); short != (err != nil) {
+		if short := len(summary) < minSummary || len(pulse) < minPulse; short != (err != nil) {
 			t.Fatal(err)
 		}
 		if err := again.Unpack(h.Summary(), h.Pulse()); err != nil || again != h {

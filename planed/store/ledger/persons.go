@@ -97,7 +97,7 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
-		out.Orders, _ = s.endMany(ctx, waitingOf(c.Name), lockedOut(c))
+		out.Orders, _ = s.endMany(ctx, fixed(waitingOf(c.Name)), lockedOut(c))
 	}
 	return out, err
 }
@@ -294,7 +294,7 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 	p.LockedAt, p.LockedBy = time.Time{}, ""
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	var err error
-	if out.Orders, err = s.endOpen(t, "", waitingOf(c.Name), lockedOut(c)); err != nil {
+	if out.Orders, err = s.endLeftBehind(t, c); err != nil {
 		return err
 	}
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.unlock", nil))

@@ -118,7 +118,7 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 	err := s.do(ctx, func(t *tx) error {
 		for k, at := range used {
 			// Update only existing records, so that a deleted token does not come back (R25).
-			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok {
+			if r, ok, _ := get[tokenRecord](t.Tx, Tokens, k); ok && at.After(r.LastUsed) {
 				r.LastUsed = at.UTC()
 				t.Put(Tokens, []byte(k), mustJSON(r))
 			}
@@ -140,7 +140,9 @@ func (s *Ledger) Tokens(ctx context.Context) ([]store.Token, error) {
 	return view(ctx, s, func(t Reader) ([]store.Token, error) {
 		all := []store.Token{}
 		err := each(t, Tokens, func(k string, r tokenRecord) error {
-			r.LastUsed = cmp.Or(used[k], r.LastUsed)
+			if used[k].After(r.LastUsed) { // another replica may have seen a later use
+				r.LastUsed = used[k]
+			}
 			all = append(all, r.token())
 			return nil
 		})

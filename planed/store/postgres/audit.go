@@ -47,7 +47,11 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 		sql += " LIMIT " + q.number(int64(f.Limit))
 	}
 	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
-	err := s.run(ctx, scanning, func(t *tx) error {
+	m := scanning
+	if f.Limit > 0 && f.Since.IsZero() { // the audit sink does not wait behind long lists
+		m = viewing
+	}
+	err := s.run(ctx, m, func(t *tx) error {
 		var record []byte
 		err := t.query(sql, q.in, args{&record}, func() error {
 			e, err := ledger.DecodeEntry(record)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -57,21 +56,19 @@ func (s *Store) update(ctx context.Context, f func(*tx) error) error {
 
 // UpdateMachine first tries f without the lock of the ledger.
 func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
-	err := b.run(ctx, reading, func(t *tx) error {
+	err := b.run(ctx, mode{machine: true}, func(t *tx) error {
 		if f(t) != nil { // the reads had no common snapshot, so a refusal may be wrong
 			return errNeedsLock
 		}
 		written := true
-		if t.put != nil || len(t.notes) > 0 {
-			t.limit()
-		}
 		if t.put != nil {
+			t.limit()
 			t.writeMachine(t.put).Exec(func(tag pgconn.CommandTag) error {
 				written = tag.RowsAffected() == 1
 				return nil
 			})
 		}
-		if t.writeNotes(); t.send() != nil || !written {
+		if t.send() != nil || !written {
 			return errNeedsLock
 		}
 		b.uses.note(t.notes)
@@ -124,7 +121,6 @@ func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
 			t.exec(`UPDATE plane SET state = $1, token = $2, audit_seq = $3, audit_hash = $4, audit_bytes = $5, machines = $6, tombstones = $7`,
 				p.State, p.Token, p.head.Seq, p.head.Hash, p.auditBytes, p.machines, p.tombstones)
 		}
-		t.writeNotes()
 		return nil
 	})
 }
@@ -140,17 +136,9 @@ func (t *tx) write(sql string, in ...any) error {
 	return t.exec(sql, in...)
 }
 
+// Note records only the uses, because Store.Check has written the time.
 func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
 	t.notes = append(t.notes, note{id, trace, at})
-}
-
-// writeNotes queues the times of checks. They travel with the commit, so a replica that hangs holds no lock in
-// seen. Their order avoids deadlocks with visitAll.
-func (t *tx) writeNotes() {
-	slices.SortStableFunc(t.notes, func(a, b note) int { return strings.Compare(a.id, b.id) })
-	for _, n := range t.notes {
-		t.exec(`UPDATE seen SET heard = $2, turn = turn + 1 WHERE id = $1`, []byte(n.id), micros(n.at))
-	}
 }
 
 func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
@@ -182,11 +170,8 @@ func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
 	const perPage = 512
 	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"
-	if r.Reverse {
-		direction = "DESC"
-	}
 	if r.Before != nil {
-		to = r.Before
+		to, direction = r.Before, "DESC"
 	}
 	for {
 		var page [][2][]byte
@@ -202,7 +187,7 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) 
 		if err != nil || len(page) < perPage {
 			return err
 		}
-		if r.Reverse {
+		if r.Before != nil {
 			to = key
 		} else {
 			from = append(slices.Clip(key), 0)

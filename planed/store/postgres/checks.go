@@ -38,7 +38,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, er
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
 		if out, trace, done, refusal = h.Check(&c); !done {
-			h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) // tx.Late reads the result
+			// Write the time now. A commit can wait long for a standby, so it must lock no row that checks need.
+			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return trace
 	})

@@ -147,6 +147,8 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	db, clock := pgtest.NewDatabase(t), storetest.NewClock(storetest.Base)
 	s := open(t, db.DSN(), Options{Now: clock.Now, Offline: true}) // the test sends the heartbeats
 	b := admit(t, s, 1)[0]
+	policy := machine.Policy{Interval: 5 * time.Minute}
+	s.SetPolicy(policy)
 	// outage lets time pass without a heartbeat.
 	outage := func(d time.Duration) {
 		sql(t, db, "UPDATE epoch SET beat = 0")
@@ -155,8 +157,8 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	}
 	want := func(presence string) {
 		t.Helper()
-		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Now: clock.Now()}, "")
-		if got, _ := (machine.Policy{}).Presence(b.row(t, s).LastCheck, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
+		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Policy: policy, Now: clock.Now()}, "")
+		if got, _ := policy.Presence(b.row(t, s).LastCheck, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
 			t.Fatalf("the machine is %s, want %s; the census selects %d, %v", got, presence, n.All, err)
 		}
 	}
@@ -164,7 +166,10 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	b.want(t, s, identity.Current)
 	outage(time.Hour)
 	want(wire.Present)
-	outage(time.Hour) // before the machine could return
+	// The plane runs for less than one interval, so the machine may not have had its turn.
+	clock.Advance(3 * time.Minute)
+	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now())))
+	outage(time.Hour)
 	want(wire.Present)
 	clock.Advance(time.Hour)
 	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now()))) // another replica was up meanwhile

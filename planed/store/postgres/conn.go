@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -28,6 +29,7 @@ type mode struct {
 	limit     time.Duration // for one round trip; 0 means answerFor
 	idle      time.Duration // how long the server waits for the next statement; 0 means 2 s
 	checks    bool          // use Store.checks
+	machine   bool          // the work is for a request of a machine
 	lock      bool          // take the lock of the ledger
 	unguarded bool          // do not read the table plane first
 	once      bool          // do not run again after a conflict
@@ -100,14 +102,35 @@ func retry(once bool, f func() error) error {
 	}
 }
 
+// poolFor returns the pool for some work, and the semaphore that limits its share of the pool, if any. Neither
+// slow lists nor returning machines can therefore keep a person from locking or deleting (R19).
+func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct{}) {
+	switch {
+	case m.lock:
+		return s.writer, nil
+	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // a scan can take long
+		return s.checks, nil
+	case m.machine:
+		return s.pool, s.forMachines
+	case m.limit > answerFor:
+		return s.pool, s.forScans
+	}
+	return s.pool, nil
+}
+
 // withConn lends a connection to f, and rolls back an unfinished transaction.
 func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
-	pool := s.pool
-	if m.checks || store.IsUrgent(ctx) && m.limit == 0 && !m.lock { // scans and the lock can take long
-		pool = s.checks
-	}
 	wait, cancel := context.WithTimeout(ctx, answerFor)
 	defer cancel()
+	pool, share := s.poolFor(ctx, m)
+	if share != nil {
+		select {
+		case share <- struct{}{}:
+			defer func() { <-share }()
+		case <-wait.Done():
+			return errNoConnection
+		}
+	}
 	c, err := pool.Acquire(wait)
 	if err != nil && wait.Err() != nil {
 		return errNoConnection
@@ -123,6 +146,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		c.Hijack().PgConn().Conn().Close() // the pool would wait for the server before it frees the place
 		s.pool.Reset()
 		s.checks.Reset()
+		s.writer.Reset()
 	} else if !c.Conn().IsClosed() && c.Conn().PgConn().TxStatus() != 'I' {
 		ctx, cancel := context.WithTimeout(ctx, answerFor)
 		defer cancel()

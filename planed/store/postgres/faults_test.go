@@ -127,8 +127,8 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 		_, read := s.Machine(t.Context(), b.id)
 		_, session := s.Principal(t.Context(), b.key, time.Now())
 		_, poll := s.Poll(t.Context(), b.key, time.Now())
-		tally := s.Tally(wire.MaterialGate, func(int64) bool { return true }, func(string) bool { return true })
-		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) || !s.Known(b.id, machine.Bearer(b.key)) || tally.Behind == 0 {
+		_, tally := s.Tally(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
+		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) || !s.Known(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
 			t.Fatal(check, read, session, poll, tally)
 		}
 	}
@@ -160,7 +160,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	together(adding)
 	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), identity.Current)
 
-	together(adding, `UPDATE plane SET oldest = version - 1`)
+	together(adding, `UPDATE plane SET oldest = version`)
 	if _, err := Open(t.Context(), secret.Of(dsn), Options{}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
 		t.Errorf("a planed that is too old starts: %v", err)
 	}
@@ -201,4 +201,51 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 	if n := s.Stats(); n.Tombstones != 1 {
 		t.Errorf("%+v", n)
 	}
+}
+
+func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
+	db := pgtest.NewServer(t, pgtest.Options{})
+	s := open(t, db.DSN(), Options{})
+	b := admit(t, s, 1)[0]
+	s.Close()
+	sql(t, db, "ALTER SYSTEM SET synchronous_standby_names = 'away'")
+	must(t, db.Server.Restart())
+	sql(t, db, "CHECKPOINT") // the setting applies once the checkpointer runs
+	s = open(t, db.DSN(), Options{Offline: true})
+	changed := *b
+	changed.body++
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { changed.check(s, time.Now()) })
+	repeat(t, func() error {
+		if sql(t, db, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE machine%'") == "0" {
+			return store.ErrBusy
+		}
+		return nil
+	})
+	b.want(t, s, identity.Current)
+	db.Server.Kill()
+}
+
+func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
+	s := open(t, pgtest.NewDatabase(t).DSN(), Options{})
+	b := admit(t, s, 1)[0]
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	holding, release := make(chan struct{}, 20), make(chan struct{})
+	defer close(release)
+	for i := range 20 {
+		wg.Go(func() {
+			s.run(t.Context(), []mode{scanning, {machine: true}}[i%2], func(*tx) error {
+				holding <- struct{}{}
+				<-release
+				return nil
+			})
+		})
+	}
+	<-holding
+	b.row(t, s)
+	must(t, b.submit(s, "a"))
+	b.want(t, s, identity.Current)
+	b.row(t, s)
 }

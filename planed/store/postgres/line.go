@@ -28,6 +28,7 @@ type pace struct {
 type job[T any] struct {
 	work  T
 	err   error // set by the worker
+	ctx   context.Context
 	since time.Time
 	done  chan struct{}
 }
@@ -68,7 +69,7 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 		case <-ctx.Done():
 			return group
 		case j := <-l.jobs:
-			if time.Since(j.since) < answerFor {
+			if time.Since(j.since) < answerFor && j.ctx.Err() == nil {
 				group = append(group, j)
 			} else {
 				j.err = store.ErrBusy
@@ -79,9 +80,9 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 	return group
 }
 
-// do waits until the worker has finished a job. If ctx ends first, the job can still run.
+// do waits until the worker has finished a job. If ctx ends first, a job that has begun continues.
 func (l *line[T]) do(ctx context.Context, work T) error {
-	j := &job[T]{work: work, since: time.Now(), done: make(chan struct{})}
+	j := &job[T]{work: work, ctx: ctx, since: time.Now(), done: make(chan struct{})}
 	select {
 	case l.jobs <- j:
 	default:

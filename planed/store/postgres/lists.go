@@ -94,7 +94,11 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	q := search{Selection: sel, epoch: s.Epoch()}
 	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " + q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
 	var name, id []byte
-	err = s.scan(ctx, sql, q.in, args{&name, &id}, func() error {
+	read := s.scan
+	if sel.Name != "" { // commands that name a machine do not wait behind long lists
+		read = s.query
+	}
+	err = read(ctx, sql, q.in, args{&name, &id}, func() error {
 		found = append(found, wire.MachinePlace{Name: string(name), ID: string(id)})
 		return nil
 	})
@@ -171,8 +175,8 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 	return n
 }
 
-// Certificates implements store.Machines. The counts are zero while the database fails.
-func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certificates {
+// Certificates implements store.Machines.
+func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certificates, error) {
 	c := store.Certificates{Within: make([]uint64, len(within))}
 	var q search
 	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.number(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.LeftS}
@@ -180,6 +184,6 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) store.Certif
 		sql += ", count(*) FILTER (WHERE certified_to <= " + q.number(micros(now.Add(bound))) + ")"
 		out = append(out, &c.Within[i])
 	}
-	s.measure(sql+" FROM machine WHERE certified_to <> 0", q.in, out, nil)
-	return c
+	err := s.measure(sql+" FROM machine WHERE certified_to <> 0", q.in, out, nil)
+	return c, err
 }

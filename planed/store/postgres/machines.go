@@ -79,7 +79,7 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 	var uses [3][]int64
 	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.last
 	for _, kind := range ledger.Kinds {
-		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id)`
+		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundOf("'"+kind+"'") + `)`
 	}
 	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
 	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {

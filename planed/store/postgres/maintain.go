@@ -56,6 +56,7 @@ func (s *Store) expire(ctx context.Context, now time.Time) {
 				args{micros(now.Add(-ledger.TombstonesFor)), pruneGroup}, args{&ids}, nil)
 			t.write(`DELETE FROM machine WHERE id = ANY($1)`, ids)
 			t.write(`DELETE FROM seen WHERE id = ANY($1)`, ids)
+			t.write(`DELETE FROM used WHERE kind = ANY($2) AND caller = false AND who = ANY($1)`, ids, ledger.Kinds)
 			t.plane.tombstones -= int64(len(ids))
 			return int64(len(ids)), nil
 		})

@@ -63,7 +63,10 @@ type Store struct {
 	opts   Options
 	pool   *pgxpool.Pool
 	checks *pgxpool.Pool // for checks and heartbeats, so that slow lists cannot make machines absent
+	writer *pgxpool.Pool // for changes under the lock of the ledger
 	moving bool          // the store belongs to a Database, and works in every State
+
+	forMachines, forScans chan struct{} // see poolFor
 
 	visits   *line[*visit]
 	updates  *line[func(*tx) error]
@@ -125,15 +128,15 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, connectFor)
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.validate
-	few := c.Copy()
-	few.MaxConns, few.MinConns, few.MinIdleConns = 3, 0, 0
-	if s.pool, err = pgxpool.NewWithConfig(context.Background(), c); err != nil {
-		return nil, err
+	sized := func(n int32) *pgxpool.Pool {
+		own := c.Copy()
+		own.MaxConns, own.MinConns, own.MinIdleConns = n, 0, 0
+		pool, _ := pgxpool.NewWithConfig(context.Background(), own) // fails only for a size below 1, which parseDSN refuses
+		return pool
 	}
-	if s.checks, err = pgxpool.NewWithConfig(context.Background(), few); err != nil {
-		s.pool.Close()
-		return nil, err
-	}
+	s.pool, s.checks, s.writer = sized(c.MaxConns), sized(3), sized(1)
+	share := max(1, (c.MaxConns-1)/2)
+	s.forMachines, s.forScans = make(chan struct{}, share), make(chan struct{}, share)
 	return s, nil
 }
 
@@ -226,6 +229,7 @@ func (s *Store) disconnect() {
 		s.workers.Wait()
 		s.pool.Close()
 		s.checks.Close()
+		s.writer.Close()
 	})
 }
 

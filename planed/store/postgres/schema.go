@@ -52,7 +52,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 			// A migration that waits for a table makes all checks wait behind it, so it gives up soon.
 			if has > 0 {
 				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
-				if t.count(`UPDATE plane SET version = version + 1 WHERE version = $1`, has) == 0 {
+				if t.count(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
 					return nil
 				}
 			}
@@ -62,6 +62,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
 			defer cancel()
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
+			t.exec(`UPDATE plane SET version = $1`, has+1) // last, for databases that commit each change of the schema
 			return failed(err)
 		})
 	}

@@ -75,8 +75,10 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 		if err == nil {
 			err = s.run(ctx, reading, func(t *tx) error {
 				for _, k := range part {
-					t.exec(`INSERT INTO used (kind, caller, who, n, at) VALUES ($1, $2, $3, $4, $5)
-						ON CONFLICT (kind, caller, who) DO UPDATE SET n = used.n + excluded.n, at = greatest(used.at, excluded.at)`,
+					t.exec(`INSERT INTO used (kind, caller, who, n, at, round) VALUES ($1, $2, $3, $4, $5, `+roundOf("$1")+`)
+						ON CONFLICT (kind, caller, who) DO UPDATE SET round = greatest(used.round, excluded.round),
+						n = excluded.n + CASE WHEN used.round < excluded.round THEN 0 ELSE used.n END,
+						at = greatest(excluded.at, CASE WHEN used.round < excluded.round THEN 0 ELSE used.at END)`,
 						k.kind, k.caller, []byte(k.who), taken[k].Count, micros(taken[k].Last))
 				}
 				return nil
@@ -91,88 +93,71 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 	return err
 }
 
-// ResetUses does not reach the uses that are not flushed yet. They count for the next retiring version, which can
-// only delay its rotation.
-func (t *tx) ResetUses(kind string) error { return t.write(`DELETE FROM used WHERE kind = $1`, kind) }
+// ResetUses begins a new round, because deleting a row for each machine would hold the lock too long. Uses that
+// are not flushed yet count for the new round, which can only delay its rotation.
+func (t *tx) ResetUses(kind string) error {
+	name := ledger.Table("round:" + kind)
+	t.SetCounter(name, t.Counter(name)+1)
+	return t.err
+}
+
+// roundOf returns an SQL expression for the current round of a kind. Rows of other rounds do not count.
+func roundOf(kind string) string {
+	return `coalesce((SELECT n FROM counter WHERE name = 'round:' || ` + kind + `::text), 0)`
+}
 
 // heldColumn returns the column of machine that has the version of a material.
 func heldColumn(kind string) string {
 	return []string{"gate", "url", "trust"}[max(0, slices.Index(ledger.Kinds, kind))]
 }
 
-// versions returns the number of machines, and the versions that they hold although moved refuses them.
-func (t *tx) versions(kind string, moved func(int64) bool) (all int, behind []int64) {
-	var version int64
-	var n int
-	t.query(`SELECT `+heldColumn(kind)+`, count(*) FROM machine WHERE deleted_at = 0 GROUP BY 1 ORDER BY 1`, nil, args{&version, &n}, func() error {
-		if all += n; !moved(version) {
-			behind = append(behind, version)
-		}
+// Tally implements rotation.Store.
+func (s *Store) Tally(ctx context.Context, kind string, moved func(int64) bool, leave []string) (n rotation.Tally, err error) {
+	if err := s.flushUses(ctx); err != nil {
+		return n, err
+	}
+	ids := [][]byte{}
+	for _, id := range leave {
+		ids = append(ids, []byte(id))
+	}
+	var version, count, last int64
+	var left bool
+	var machines int
+	err = s.scan(ctx, `SELECT `+heldColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
+		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+roundOf("$1")+`
+		WHERE deleted_at = 0 GROUP BY 1, 2`, args{kind, ids}, args{&version, &left, &machines, &count, &last}, func() error {
+		ledger.Count(&n, machines, moved(version), machine.Uses{Count: count, Last: timeOf(last)}, func() bool { return left })
 		return nil
 	})
-	return all, behind
+	return n, err
 }
 
-// counting runs f after a flush of the uses. While the database is gone, it fails at once.
-func (s *Store) counting(f func(*tx) error) error {
-	if err := s.status.reachable(); err != nil {
-		return err
+// Callers implements rotation.Store.
+func (s *Store) Callers(ctx context.Context, kind string) (all []rotation.Caller, err error) {
+	if err := s.flushUses(ctx); err != nil {
+		return nil, err
 	}
-	if err := s.flushUses(context.Background()); err != nil {
-		return err
-	}
-	return s.run(context.Background(), scanning, f)
-}
-
-// Tally implements rotation.Store. If the database fails, it reports a machine that has just used the retiring
-// version, so that no rotation advances.
-func (s *Store) Tally(kind string, moved func(int64) bool, left func(string) bool) (n rotation.Tally) {
-	err := s.counting(func(t *tx) error {
-		all, versions := t.versions(kind, moved)
-		var id []byte
-		var behind bool
-		var count, last int64
-		is := heldColumn(kind) + ` = ANY($2)`
-		err := t.query(`SELECT id, `+is+`, coalesce(n, 0), coalesce(at, 0) FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id
-			WHERE deleted_at = 0 AND (`+is+` OR n > 0)`, args{kind, append([]int64{}, versions...)}, args{&id, &behind, &count, &last}, func() error {
-			ledger.Count(&n, !behind, machine.Uses{Count: count, Last: timeOf(last)}, func() bool { return left(string(id)) })
-			return nil
-		})
-		n.Moved, n.All = n.Moved+all-n.All, all
-		return err
-	})
-	if err != nil {
-		return rotation.Tally{All: s.CountMachines(), Behind: 1, Last: s.opts.Now()}
-	}
-	return n
-}
-
-// Callers implements rotation.Store. If the database fails, it reports a use, as Tally does.
-func (s *Store) Callers(kind string) []rotation.Caller {
-	all := []rotation.Caller{}
-	err := s.counting(func(t *tx) error {
-		var path []byte
-		var n, last int64
-		return t.query(`SELECT who, n, at FROM used WHERE kind = $1 AND caller = true ORDER BY who`, args{kind}, args{&path, &n, &last}, func() error {
+	var path []byte
+	var n, last int64
+	err = s.query(ctx, `SELECT who, n, at FROM used WHERE kind = $1 AND caller = true AND round = `+roundOf("$1")+` ORDER BY who`,
+		args{kind}, args{&path, &n, &last}, func() error {
 			all = append(all, rotation.Caller{Path: string(path), Uses: n, Last: timeOf(last)})
 			return nil
 		})
-	})
-	if err != nil {
-		return []rotation.Caller{{Path: "unknown", Uses: 1, Last: s.opts.Now()}}
-	}
-	return all
+	return all, err
 }
 
 // Behind implements rotation.Store.
 func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool, limit int) (ids []string, err error) {
 	err = s.run(ctx, scanning, func(t *tx) error {
-		_, versions := t.versions(kind, moved)
+		var versions []int64
 		var id []byte
-		return t.query(`SELECT id FROM machine WHERE deleted_at = 0 AND `+heldColumn(kind)+` = ANY($1) ORDER BY id LIMIT $2`, args{versions, limit}, args{&id}, func() error {
-			ids = append(ids, string(id))
-			return nil
-		})
+		t.query(`SELECT array_agg(DISTINCT `+heldColumn(kind)+`) FROM machine WHERE deleted_at = 0`, nil, args{&versions}, nil)
+		return t.query(`SELECT id FROM machine WHERE deleted_at = 0 AND `+heldColumn(kind)+` = ANY($1) ORDER BY id LIMIT $2`,
+			args{slices.DeleteFunc(versions, moved), limit}, args{&id}, func() error {
+				ids = append(ids, string(id))
+				return nil
+			})
 	})
 	return ids, err
 }

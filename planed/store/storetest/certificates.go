@@ -76,8 +76,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the first key", certify(one, secret.Digest{}, key), identity.Current)
 	crash()
 	is("the bearer secret, before the key is used", check(machine.Bearer(one)), identity.Current)
-	if n := s.Certificates(Base, nil).Machines; n != 0 {
-		t.Errorf("%d machines use certificates, want 0", n)
+	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
+		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 	is("the key's first use", check(cert), identity.Next)
 	crash()
@@ -85,7 +85,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the bearer", check(machine.Bearer(one)), identity.Barred)
 	is("a renewal", certify(one, secret.Digest{}, key), identity.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), identity.Barred)
-	if n := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
+	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil || n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 	m, err := s.Machine(ctx, id)
@@ -106,8 +106,8 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	crash()
 	is("the next generation", check(machine.Bearer(two)), identity.Current)
 	is("the old key", check(cert), identity.Behind)
-	if n := s.Certificates(Base, nil).Machines; n != 0 {
-		t.Errorf("%d machines use certificates, want 0", n)
+	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
+		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 	ask(identity.MutualTLS)
 	if _, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: two, Key: key, At: Base}}); !errors.Is(err, identity.ErrSuperseded) {

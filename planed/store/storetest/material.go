@@ -15,8 +15,6 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func nobody(string) bool { return false }
-
 func holding(target int64) func(int64) bool { return func(v int64) bool { return v == target } }
 
 // gated sends a check that presents the given version of the gate token.
@@ -81,15 +79,15 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	s.MachineUsed(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
 	look := func(s store.Store) {
 		t.Helper()
-		got := s.Tally(wire.MaterialGate, holding(2), nobody)
-		if want := (engine.Tally{All: 2, Moved: 1, Behind: 1, Uses: 5, Last: Base.Add(7 * time.Second)}); got != want {
+		got, err := s.Tally(t.Context(), wire.MaterialGate, holding(2), nil)
+		if want := (engine.Tally{All: 2, Moved: 1, Behind: 1, Uses: 5, Last: Base.Add(7 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally %+v, want %+v", got, want)
 		}
-		got = s.Tally(wire.MaterialGate, holding(2), func(id string) bool { return id == behind.ID })
-		if want := (engine.Tally{All: 2, Moved: 1, Left: 1, Uses: 5, Last: Base.Add(2 * time.Second)}); got != want {
+		got, err = s.Tally(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
+		if want := (engine.Tally{All: 2, Moved: 1, Left: 1, Uses: 5, Last: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
-		if c := s.Callers(wire.MaterialGate); len(c) != 1 || c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
+		if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 || c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
 			t.Errorf("callers: %+v", c)
 		}
 		if names, err := s.Behind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
@@ -117,11 +115,15 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	}
 	// Another version is retiring now, so the count starts at zero.
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.Actor, nil, Base) })
-	if got := s.Tally(wire.MaterialGate, holding(1), nobody); got.Uses != 0 || got.Behind != 2 || !got.Last.IsZero() {
+	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 0 || got.Behind != 2 || !got.Last.IsZero() {
 		t.Errorf("after the abort: %+v", got)
 	}
-	if c := s.Callers(wire.MaterialGate); len(c) != 0 {
+	if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
 		t.Errorf("after the abort: %+v", c)
+	}
+	s.MachineUsed(wire.MaterialGate, behind.ID, Base)
+	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 1 || !got.Last.Equal(Base) {
+		t.Errorf("after one new use: %+v, %v", got, err)
 	}
 	s.Close()
 }

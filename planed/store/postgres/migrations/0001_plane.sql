@@ -101,6 +101,7 @@ CREATE TABLE used (
     kind text,
     caller boolean,
     who bytea,
+    round bigint NOT NULL, -- grows whenever another version begins to retire
     n bigint NOT NULL,
     at bigint NOT NULL,
     PRIMARY KEY (kind, caller, who)
