@@ -44,6 +44,7 @@ type Swarm struct {
 
 	options   Options
 	checks    chan struct{} // contains one element for each running check
+	sharing   chan struct{} // replaces "checks" while the machines share connections
 	separate  atomic.Bool
 	transport *http.Transport
 	stop      context.CancelFunc
@@ -75,7 +76,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 	if !roots.AppendCertsFromPEM([]byte(p.Roots)) {
 		return nil, errors.New("cannot parse the plane's root certificate")
 	}
-	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13},
+	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), sharing: make(chan struct{}, o.Connections), transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13},
 		MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
 		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true}}
 	for _, doc := range p.machines {
@@ -161,9 +162,15 @@ type counted struct {
 func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	began := time.Now()
 	c.m.client.Store(c.Client)
-	c.s.checks <- struct{}{} // each running check has a deadline
+	// Wait before the check's deadline begins. Otherwise, checks would time out in the queue of the shared
+	// connections, and each time-out would cost a new handshake.
+	turns := c.s.sharing
+	if c.s.separate.Load() {
+		turns = c.s.checks
+	}
+	turns <- struct{}{}
 	a, err := c.Client.Check(ctx, cred, mark, body)
-	<-c.s.checks
+	<-turns
 	if f := c.s.options.Checked; f != nil && ctx.Err() == nil {
 		f(time.Since(began), err)
 	}

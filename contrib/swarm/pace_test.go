@@ -1,0 +1,52 @@
+package swarm
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/planed/datadir"
+)
+
+// Machines may sleep on a long interval. Each later planed must know that, whatever its settings are.
+func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
+	ctx, dir := t.Context(), t.TempDir()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	binary, err := Build(ctx, dir, "planed")
+	ok(err)
+	p, err := Prepare(ctx, binary, filepath.Join(dir, "data"), 600, "--check-rate", "1")
+	ok(err)
+	serves := func(p *Plane, id string, interval float64) {
+		t.Helper()
+		ok(p.Start(ctx))
+		defer p.Kill()
+		client, err := p.Client()
+		ok(err)
+		defer client.Close()
+		m, err := client.Machine(ctx, id)
+		ok(err)
+		record, err := os.ReadFile(filepath.Join(p.Dir, datadir.FilePace))
+		if m.IntervalS != interval || !strings.Contains(string(record), `"interval_ns":600000000000`) {
+			t.Fatalf("the interval is %g s, want %g s; the record is %s (%v)", m.IntervalS, interval, record, err)
+		}
+	}
+	id := p.machines[0].Machine
+	serves(p, id, 600)
+	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"} // above the default rate, but fixed
+	serves(p, id, 0.2)
+
+	dsn, err := Migrate(ctx, binary, p.Dir, pgtest.NewDatabase(t).DSN())
+	ok(err)
+	serves(p, id, 0.2)
+	r, err := p.Replica("other", "--postgres-dsn-file", dsn)
+	ok(err)
+	r.URL, r.Roots, r.session = "https://"+r.Addr, p.Roots, p.session
+	serves(r, id, 0.2)
+}
