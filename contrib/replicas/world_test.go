@@ -159,7 +159,7 @@ func (w *world) fails(words string, args ...string) {
 
 func (w *world) await(event string, happened func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(patience); !happened(); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); !happened(); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) || w.t.Failed() {
 			w.t.Fatalf("waited for %s", event)
 		}
