@@ -138,6 +138,9 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		return failed(err)
 	}
 	defer c.Release()
+	if s.opts.patient {
+		m.limit, m.idle = max(m.limit, time.Minute), max(m.idle, time.Minute)
+	}
 	if m.limit == 0 { // cancelling a statement closes its connection, which a client that hangs up must not cause
 		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
 	}

@@ -82,8 +82,9 @@ func hasCode(err error, codes ...string) bool {
 	return ok && slices.Contains(codes, f.code)
 }
 
-// conflict reports whether the server rolled a transaction back because of a serialization error or a deadlock.
-func conflict(err error) bool { return hasCode(err, "40001", "40P01") }
+// conflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or a
+// pause of this process.
+func conflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
 
 // lasting removes store.ErrStorage from an error that waiting does not mend.
 func lasting(err error) error {

@@ -95,7 +95,7 @@ func TestHangingReplicaLosesItsLocks(t *testing.T) {
 			t.Parallel()
 			s := twoReplicas(t)
 			b := admit(t, s[0], 1)[0]
-			err := s[0].locked(t.Context(), locking, func(x *tx) error {
+			err := s[0].locked(t.Context(), mode{begin: beginWrite, lock: true, once: true}, func(x *tx) error {
 				x.Machine(b.id)
 				hang(x)
 				b.want(t, s[1], identity.Current)

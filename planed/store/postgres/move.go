@@ -53,7 +53,7 @@ type Database struct{ s *Store }
 
 // Connect prepares the connections to the database of the plane that origin identifies.
 func Connect(dsn secret.Text, origin string) (*Database, error) {
-	s, err := connect(dsn, Options{Origin: origin})
+	s, err := connect(dsn, Options{Origin: origin, patient: true})
 	if err != nil {
 		return nil, err
 	}

@@ -53,6 +53,7 @@ type Options struct {
 	Dir    string           // for temporary files; "" means the directory of the system
 	Now    func() time.Time // nil means time.Now; several goroutines call it
 
+	patient    bool          // allow a minute for each statement, and between two statements
 	gatherFor  time.Duration // 0 means 20 ms
 	migrations []string      // nil means the embedded ones
 }

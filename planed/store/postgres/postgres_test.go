@@ -36,7 +36,7 @@ type fixture struct {
 }
 
 func (f fixture) Open(t *testing.T) store.Store {
-	return open(t, f.db.DSN()+"&search_path="+f.schema, Options{Now: func() time.Time { return storetest.Base }})
+	return open(t, f.db.DSN()+"&search_path="+f.schema, Options{patient: true, Now: func() time.Time { return storetest.Base }})
 }
 
 // Crash drops the replica without a flush, and kills the server. The model crashes hundreds of times, so the
