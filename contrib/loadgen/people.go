@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sync/errgroup"
 
+	"fleet.example/fleet/contrib/swarm"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -30,8 +31,10 @@ func each(ctx context.Context, n, parallel int, f func(i int) error) error {
 // rotate asks n machines, evenly spread over the fleet, to rotate to a kind of credential.
 func (r *run) rotate(ctx context.Context, n int, kind string) error {
 	return each(ctx, n, 16, func(i int) error {
-		_, err := r.client.AskToRotate(ctx, r.id(i*r.machines/n), 0, kind)
-		return err
+		return swarm.Retry(ctx, func() error {
+			_, err := r.client.AskToRotate(ctx, r.id(i*r.machines/n), 0, kind)
+			return err
+		})
 	})
 }
 

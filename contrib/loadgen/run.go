@@ -37,7 +37,11 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 		return nil, err
 	}
 	defer r.client.Close()
-	first, err := r.client.Machine(ctx, r.id(0))
+	var first wire.Machine
+	err = swarm.Retry(ctx, func() (err error) {
+		first, err = r.client.Machine(ctx, r.id(0))
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +97,8 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	if err := pause(ctx, time.Duration(r.intervals)*r.interval); err != nil {
 		return err
 	}
-	return r.look(ctx) // the plane must answer at the end, or "no wrong states" would mean nothing
+	// The plane must answer at the end, or "no wrong states" would mean nothing.
+	return swarm.Retry(ctx, func() error { return r.look(ctx) })
 }
 
 // settle waits until all rotations, log requests and orders are finished. If they make no more

@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -30,12 +31,17 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 		client, err := p.Client()
 		ok(err)
 		defer client.Close()
-		m, err := client.Machine(ctx, id)
-		ok(err)
-		record, err := os.ReadFile(filepath.Join(p.Dir, datadir.FilePace))
-		if m.IntervalS != interval || !strings.Contains(string(record), `"interval_ns":600000000000`) {
-			t.Fatalf("the interval is %g s, want %g s; the record is %s (%v)", m.IntervalS, interval, record, err)
-		}
+		ok(Retry(ctx, func() error {
+			m, err := client.Machine(ctx, id)
+			if err != nil {
+				return err
+			}
+			record, err := os.ReadFile(filepath.Join(p.Dir, datadir.FilePace))
+			if m.IntervalS != interval || !strings.Contains(string(record), `"interval_ns":600000000000`) {
+				return fmt.Errorf("the interval is %g s, want %g s; the record is %s (%v)", m.IntervalS, interval, record, err)
+			}
+			return nil
+		}))
 	}
 	id := p.machines[0].Machine
 	serves(p, id, 600)

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/contrib/port"
 )
@@ -18,10 +19,26 @@ func Migrate(ctx context.Context, binary, dir, dsn string) (file string, err err
 	if err := os.WriteFile(file, []byte(dsn), 0o600); err != nil {
 		return "", err
 	}
-	if out, err := exec.CommandContext(ctx, binary, "migrate", "--from", dir, "--postgres-dsn-file", file).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("planed migrate: %s", out)
+	return file, Retry(ctx, func() error {
+		if out, err := exec.CommandContext(ctx, binary, "migrate", "--from", dir, "--postgres-dsn-file", file).CombinedOutput(); err != nil {
+			return fmt.Errorf("planed migrate: %s", out)
+		}
+		return nil
+	})
+}
+
+// Retry calls f up to five times, until it succeeds. On a busy computer, the database can miss a deadline.
+func Retry(ctx context.Context, f func() error) error {
+	err := f()
+	for n := 1; n < 5 && err != nil; n++ {
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second << (n - 1)):
+			err = f()
+		}
 	}
-	return file, nil
+	return err
 }
 
 // Replica prepares a replica with its own directory and addresses. p must have served from PostgreSQL once.
