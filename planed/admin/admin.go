@@ -128,7 +128,8 @@ const SchemaPruned = "fleet.audit-pruned/v1"
 type Service interface {
 	Status(ctx context.Context) (Status, error)
 	// Pause makes the plane release its store, and answer 503 until planed migrate ends.
-	Pause(ctx context.Context) error
+	// If dsnFile is not empty, the plane refuses unless it can reach that database.
+	Pause(ctx context.Context, dsnFile string) error
 	Maintenance
 }
 
@@ -191,7 +192,9 @@ func Handler(s Service) http.Handler {
 		v, err := s.Check(r.Context())
 		answer(w, v, err)
 	})
-	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) { answer(w, struct{}{}, s.Pause(r.Context())) })
+	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) {
+		answer(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
+	})
 	mux.HandleFunc("GET /backup", stream(s.Backup))
 	mux.HandleFunc("GET /audit", stream(s.ExportAudit))
 	mux.HandleFunc("POST /audit/prune", func(w http.ResponseWriter, r *http.Request) {
@@ -333,10 +336,13 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 }
 
 // Pause implements Service.
-func (c *Client) Pause(ctx context.Context) error {
+func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if _, err := get[struct{}](ctx, c, "POST", "/pause"); err != nil {
+	if _, err := get[struct{}](ctx, c, "POST", "/pause?dsn_file="+url.QueryEscape(dsnFile)); err != nil {
+		if fault.Of(err).Exit == fault.Refused {
+			return err
+		}
 		return fault.New(fault.Refused, wire.CodeConflict, "the running planed does not pause; it may be too old").WithHint("restart or stop planed, and run this command again")
 	}
 	return nil

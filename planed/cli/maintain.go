@@ -63,7 +63,7 @@ func statusCommand() *command.Command {
 			}
 			if client == nil {
 				return fault.New(fault.Unreachable, "not_running", "the plane %s is not running", p.URL).
-					WithHint("start it with planed serve --data %s", command.Quote(dir))
+					WithHint("start it with planed serve --data %s\na plane that waits for its store or for planed migrate has no status yet; see its log", command.Quote(dir))
 			}
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
@@ -261,13 +261,15 @@ A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterward
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			&cli.StringFlag{Name: "replay-audit", Usage: "apply later deletions and locks from `FILE`, a copy of the audit log"},
+			&cli.BoolFlag{Name: "database-lost", Usage: "continue although the plane's PostgreSQL database cannot be closed"},
 			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
 			if err != nil {
 				return err
 			}
-			o := restore.Options{Dir: dir, Backup: c.Arg(0), Audit: c.String("replay-audit"), Accept: c.Bool("accept-lost-deletions"), Now: time.Now}
+			o := restore.Options{Dir: dir, Backup: c.Arg(0), Audit: c.String("replay-audit"), Accept: c.Bool("accept-lost-deletions"),
+				DatabaseLost: c.Bool("database-lost"), Now: time.Now}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not record later deletions and locks; see planed help restore")

@@ -56,7 +56,14 @@ func runMigrate(ctx context.Context, c *command.Call) error {
 		if client == nil {
 			return err
 		}
-		return client.Pause(ctx)
+		if to != "" {
+			return client.Pause(ctx, "")
+		}
+		abs, err := filepath.Abs(dsnFile)
+		if err != nil {
+			return err
+		}
+		return client.Pause(ctx, abs)
 	}})
 	return c.Show(r, err, func() error {
 		if r.Head == nil {

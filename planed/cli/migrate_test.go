@@ -58,6 +58,8 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		b.mustCheck(running)
 	}
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
+	t.Setenv("PGDATABASE", db.Name) // the running plane does not have this variable
+	wantExit(t, fault.Refused, "running planed cannot use", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 
 	// killDuring stops a move at a statement, requires a 503 from the plane, and kills planed migrate.
@@ -169,7 +171,8 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	defer replica.Close()
 	wantExit(t, fault.Refused, "stop all replicas", restoring...)
 	proxy.Cut()
-	if out := wantExit(t, 0, "", restoring...); !strings.Contains(out, "drop it") {
+	wantExit(t, fault.Refused, "--database-lost", restoring...)
+	if out := wantExit(t, 0, "", append(restoring, "--database-lost")...); !strings.Contains(out, "drop it") {
 		t.Error(out)
 	}
 	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(pgtest.NewDatabase(t).DSN()))

@@ -76,6 +76,12 @@ func UsePostgres(dir, dsnFile string) error {
 			return fault.New(fault.Refused, wire.CodeConflict, "the store of this plane is in %s, not in PostgreSQL", path).
 				WithHint("move it with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
 		}
+	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // a wrong file must not replace one that works
+		s, err := openPostgres(dir, dsnFile, true)
+		if err != nil {
+			return err
+		}
+		s.Close()
 	}
 	return SetDSNFile(dir, dsnFile)
 }
@@ -120,13 +126,14 @@ func Connect(dir, dsnFile string) (*postgres.Database, error) {
 // planed migrate that was killed.
 const fileMoveLock = "migrate.lock"
 
-// LockMove takes the lock of planed migrate. It waits a moment, because a paused plane tests the lock.
-func LockMove(dir string) (unlock func(), err error) {
+// LockMove takes the lock of planed migrate. It waits up to a minute, because a paused plane holds the lock
+// while it starts again.
+func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, fileMoveLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
-	for range 20 {
+	for end := time.Now().Add(time.Minute); ctx.Err() == nil && time.Now().Before(end); {
 		if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 			return func() { f.Close() }, nil
 		}

@@ -83,7 +83,7 @@ func run(ctx context.Context, o Options, to string, f func(*move, context.Contex
 		return nil, err
 	}
 	defer db.Close()
-	unlock, err := datadir.LockMove(o.Dir)
+	unlock, err := datadir.LockMove(ctx, o.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,10 @@ func (m *move) toPostgres(ctx context.Context) error {
 	case err != nil:
 		return err
 	case state == postgres.Live && used != "":
-		return nil
+		if same, err := m.sameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
+			return cmp.Or[error](err, moved)
+		}
+		return datadir.SetDSNFile(m.Dir, m.DSNFile) // the file may have a new path
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
@@ -190,6 +193,9 @@ func (m *move) toFile(ctx context.Context) error {
 		return nil
 	case used == "":
 		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
+	}
+	if same, err := m.sameDSN(used); !same { // a copy of the database could bring deleted machines back
+		return cmp.Or[error](err, refuse("the plane uses another connection string").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {
 		return err
@@ -255,4 +261,14 @@ func (m *move) unfence(ctx context.Context) error {
 		return elsewhere
 	}
 	return file.Fence("")
+}
+
+// sameDSN reports whether a file has the connection string of this move.
+func (m *move) sameDSN(file string) (bool, error) {
+	theirs, err := postgres.ReadDSN(file)
+	if err != nil {
+		return false, err
+	}
+	ours, err := postgres.ReadDSN(m.DSNFile)
+	return ours.Digest() == theirs.Digest(), err
 }

@@ -191,6 +191,17 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	fenced := copied()
 	newDatabase(t, &fenced)
 	refused(ToPostgres, fenced, "already moved")
+	err = datadir.UsePostgres(fenced.Dir, fenced.DSNFile)
+	if used, _ := datadir.DSNFile(fenced.Dir); err == nil || used != o.DSNFile {
+		t.Fatalf("a wrong file was recorded: %s, %v", used, err)
+	}
+	clone := stale
+	newDatabase(t, &clone)
+	_, err = ToPostgres(t.Context(), clone)
+	must(t, err)
+	clone.Dir = o.Dir
+	refused(ToFile, clone, "another connection string")
+	refused(ToPostgres, clone, "already moved")
 	must(t, datadir.SetDSNFile(fenced.Dir, ""))
 	refused(ToPostgres, fenced, "already moved")
 
@@ -212,8 +223,14 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	db := newDatabase(t, &o)
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
-	_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})
-	must(t, err)
+	for range 2 { // the second run follows a restore that was killed before its last step
+		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
+		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})
+		must(t, err)
+	}
+	if token, err := bolt.FenceOf(filepath.Join(o.Dir, restore.FormerFile)); err != nil || token != "" {
+		t.Errorf("the previous store is no copy of the database: %q, %v", token, err)
+	}
 	if file, database := serving(t, o, db); !file || database {
 		t.Errorf("file %t, database %t", file, database)
 	}

@@ -1,11 +1,16 @@
 package restore
 
 import (
+	"cmp"
 	"context"
+	"os"
+	"path/filepath"
 
+	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store/bolt"
 	"fleet.example/fleet/planed/store/postgres"
 )
 
@@ -19,28 +24,66 @@ const (
 	DatabaseUnusable = "unusable" // the restore could not retire the database
 )
 
-// retire closes the plane's database for all replicas, if the plane has one. A lost database is no obstacle,
-// since that is when a restore is needed.
+// retire closes the plane's database for all replicas, if the plane has one. If that fails, replicas may still
+// serve the database, so a person must confirm that it is lost.
 func (o Options) retire(ctx context.Context, r *Report) error {
 	dsnFile, err := datadir.DSNFile(o.Dir)
 	if dsnFile == "" {
 		return err
 	}
-	r.Database = DatabaseUnusable
+	switch err := o.closeDatabase(ctx, dsnFile, r); {
+	case err == nil:
+		r.Database = DatabaseRetired
+	case fault.Of(err).Code == wire.CodeConflict || ctx.Err() != nil:
+		return err
+	case o.DatabaseLost:
+		r.Database = DatabaseUnusable
+	default:
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot close the plane's database: %s", err).
+			WithHint("if the database is lost or damaged, stop all replicas and add --database-lost")
+	}
+	return nil
+}
+
+func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) error {
 	db, err := datadir.Connect(o.Dir, dsnFile)
 	if err != nil {
-		return nil
+		return err
 	}
 	defer db.Close()
 	status, err := db.Status(ctx, false)
-	if err != nil || status.State == postgres.Empty {
-		return ctx.Err()
+	if err != nil || status.State == postgres.Left {
+		return err
+	} else if status.State == postgres.Empty {
+		return postgres.ErrEmpty
 	}
-	if serving, _ := db.Serving(ctx); serving {
+	if serving, err := db.Serving(ctx); err != nil {
+		return err
+	} else if serving {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane's database is in use").WithHint("stop all replicas first")
 	}
-	if db.Set(ctx, status, postgres.Status{State: postgres.Left}) == nil {
-		r.Database = DatabaseRetired
+	former := filepath.Join(o.Dir, FormerFile)
+	if _, err := os.Lstat(former); err == nil {
+		return formerExists(former)
 	}
-	return nil
+	if err := keep(ctx, db, former); err == nil {
+		r.Former = former
+	} else if !o.DatabaseLost {
+		return err
+	}
+	return db.Set(ctx, status, postgres.Status{State: postgres.Left})
+}
+
+// keep copies the database to a file, so that a mistaken restore can be undone.
+func keep(ctx context.Context, db *postgres.Database, path string) error {
+	tmp, err := durable.CreateTemp(filepath.Split(path))
+	if err != nil {
+		return err
+	}
+	tmp.Close()
+	defer os.Remove(tmp.Name())
+	if err := bolt.Build(ctx, tmp.Name(), "", db.Dump); err != nil {
+		return err
+	}
+	return cmp.Or(os.Rename(tmp.Name(), path), durable.SyncDir(filepath.Dir(path)))
 }

@@ -109,7 +109,9 @@ type Options struct {
 	Backup string // backup file
 	Audit  string // copy of the audit log, one JSON entry per line
 	Accept bool   // accept that later deletions are lost; exactly one of Audit and Accept is set
-	Now    func() time.Time
+	// DatabaseLost lets the restore continue if it cannot close the PostgreSQL database of the plane.
+	DatabaseLost bool
+	Now          func() time.Time
 }
 
 // actor names the restore in the audit log.
@@ -271,24 +273,26 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 		return fmt.Errorf("cannot write the store: %w", err)
 	}
 	path, former := filepath.Join(o.Dir, datadir.FileStore), filepath.Join(o.Dir, FormerFile)
+	if err := o.retire(ctx, r); err != nil {
+		return err
+	}
+	_, noFormer := os.Lstat(former)
 	now, err := os.Lstat(path)
 	switch {
+	case r.Database != "" && noFormer == nil: // the previous store was the database, not this file
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("cannot open the store: %w", err)
 	default:
 		// An interrupted restore may already have created this hard link.
 		if old, err := os.Lstat(former); err == nil && !os.SameFile(old, now) {
-			return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it to another place and try again; nothing was changed")
+			return formerExists(former)
 		} else if err != nil {
 			if err := os.Link(path, former); err != nil {
 				return fmt.Errorf("cannot keep the previous store: %w", err)
 			}
 		}
 		r.Former = former
-	}
-	if err := o.retire(ctx, r); err != nil {
-		return err
 	}
 	if err := os.Rename(tmp, path); err != nil {
 		return fmt.Errorf("cannot install the new store: %w", err)
@@ -297,4 +301,8 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 		return err
 	}
 	return datadir.SetDSNFile(o.Dir, "")
+}
+
+func formerExists(former string) error {
+	return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it to another place and try again; nothing was changed")
 }

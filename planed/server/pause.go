@@ -27,7 +27,18 @@ import (
 var ErrPaused = errors.New("the plane is paused")
 
 // Pause implements admin.Service.
-func (s *Server) Pause(context.Context) error {
+func (s *Server) Pause(ctx context.Context, dsnFile string) error {
+	if dsnFile != "" { // a service sees other files and variables than the shell of planed migrate
+		db, err := datadir.Connect(s.opts.Dir, dsnFile)
+		if err == nil {
+			defer db.Close()
+			_, err = db.Status(ctx, false)
+		}
+		if err != nil {
+			return fault.New(fault.Refused, wire.CodeConflict, "the running planed cannot use the database: %s", err).
+				WithHint("put the connection string, with its password and certificates, into the data directory; the plane has not moved")
+		}
+	}
 	s.pausing.Do(func() { s.ended <- ErrPaused })
 	return nil
 }
@@ -116,7 +127,7 @@ func (s *Server) Resume(ctx context.Context) *Server {
 	defer s.relieve()
 	o, last := s.opts, ""
 	for ctx.Err() == nil {
-		unlock, err := datadir.LockMove(o.Dir)
+		unlock, err := datadir.LockMove(ctx, o.Dir)
 		if err != nil {
 			rest(ctx, 50*time.Millisecond)
 			continue

@@ -243,7 +243,9 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 			})
 		})
 	}
-	<-holding
+	for range cap(s.forScans) + cap(s.forMachines) {
+		<-holding
+	}
 	b.row(t, s)
 	must(t, b.submit(s, "a"))
 	b.want(t, s, identity.Current)
