@@ -64,8 +64,8 @@ func TestScenarios(t *testing.T) { // R9, R19
 	sound := func(name string, s scenario, flags ...string) {
 		t.Run(name, func(t *testing.T) {
 			r := small(t, planed, s, flags...)
-			if w := r.Wrong; w.Clones+w.Doubled+w.Unfinished > 0 || r.MutualTLS != 3 {
-				t.Errorf("%+v, %d machines use mutual TLS", w, r.MutualTLS)
+			if w := r.Wrong; w.Clones+w.Refused+w.Doubled+w.Unfinished > 0 || r.MutualTLS != 3 || r.Orders == 0 {
+				t.Errorf("%+v, %d machines use mutual TLS, %d orders", w, r.MutualTLS, r.Orders)
 			}
 			if r.IntervalS != 1 {
 				t.Errorf("the interval is %g s, want 1 s for 12 machines at 12 checks per second", r.IntervalS)

@@ -80,22 +80,32 @@ func (r *run) assign(ctx context.Context) {
 	}
 	every := time.Duration(float64(r.interval) / (r.work * float64(r.machines)))
 	for i := 0; ctx.Err() == nil; i++ {
-		id, next := r.id(rand.IntN(r.machines)), time.Now().Add(every)
-		r.command(ctx, func(c *planeclient.Client) error {
-			ctx := context.WithoutCancel(ctx) // learn whether the plane has accepted the last order
-			if kind := []string{"", wire.RequestLogs, wire.RequestRotate}[i%3]; kind != "" {
-				_, err := c.Ask(ctx, id, kind)
-				return err
-			}
-			o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), Content: secret.New("").Digest().Hex(),
-				ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, Sealed: sealed})
-			if err == nil {
-				r.orders = append(r.orders, o)
-			}
-			return err
-		})
+		next := time.Now().Add(every)
+		r.give(ctx, tasks[i%len(tasks)]) // the report counts the failures
 		pause(ctx, time.Until(next))
 	}
+}
+
+const orderTask = "order"
+
+var tasks = []string{orderTask, wire.RequestLogs, wire.RequestRotate}
+
+// give gives a task to a random machine.
+func (r *run) give(ctx context.Context, task string) error {
+	id := r.id(rand.IntN(r.machines))
+	return r.command(ctx, func(c *planeclient.Client) error {
+		ctx := context.WithoutCancel(ctx) // learn whether the plane has accepted the last order
+		if task != orderTask {
+			_, err := c.Ask(ctx, id, task)
+			return err
+		}
+		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), Content: secret.New("").Digest().Hex(),
+			ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, Sealed: sealed})
+		if err == nil {
+			r.orders = append(r.orders, o)
+		}
+		return err
+	})
 }
 
 // herd lets up to 100 people join, and then makes all their logins, 500 at a time.
@@ -114,10 +124,12 @@ func (r *run) herd(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot register a key: %w", err)
 	}
-	return each(ctx, r.logins, 500, func(i int) error {
+	each(ctx, r.logins, 500, func(i int) error {
 		r.command(ctx, func(c *planeclient.Client) error { return login(ctx, c, keys[i%len(keys)], secret.Text{}) })
 		return nil // the report counts the failures
 	})
+	// A login must work after the herd.
+	return swarm.Retry(ctx, func() error { return login(ctx, r.client, keys[0], secret.Text{}) })
 }
 
 func login(ctx context.Context, c *planeclient.Client, key ssh.Signer, invitation secret.Text) error {

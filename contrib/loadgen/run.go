@@ -62,6 +62,11 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	if n := rep.Wrong.Unfinished; n > 0 {
 		return nil, fmt.Errorf("%d machines did not finish their first rotation; try fewer -machines or a lower -rate", n)
 	}
+	for i := 0; i < len(tasks) && r.work > 0; i++ { // later failures are only counted, so each task must work once
+		if err := swarm.Retry(ctx, func() error { return r.give(ctx, tasks[i]) }); err != nil {
+			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
+		}
+	}
 	if !r.shared { // not earlier, because the first rotations would triple the handshakes
 		r.swarm.Separate()
 	}
