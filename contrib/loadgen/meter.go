@@ -34,7 +34,8 @@ type sample struct {
 	DatabaseBytes int64            `json:"database_memory_bytes"`
 	Tables        map[string]int64 `json:"table_bytes,omitempty"` // with indexes; read once an interval
 
-	Wrong wrong `json:"wrong"`
+	Wrong   wrong  `json:"wrong"`
+	Refusal string `json:"refusal,omitempty"` // the error of the last refused check
 }
 
 // rate returns the checks that machines attempted per second.
@@ -69,6 +70,7 @@ func (m *meter) checked(took time.Duration, err error) {
 		m.now.Busy++
 	default:
 		m.now.Wrong.Refused++
+		m.now.Refusal = err.Error()
 	}
 }
 

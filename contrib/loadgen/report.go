@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -76,6 +77,7 @@ func (r *report) text() string {
 		t.Commands, t.FailedCommands = t.Commands+s.Commands, t.FailedCommands+s.FailedCommands
 		t.P50Ms, t.P99Ms, t.CommandP99Ms = max(t.P50Ms, s.P50Ms), max(t.P99Ms, s.P99Ms), max(t.CommandP99Ms, s.CommandP99Ms)
 		t.PlaneBytes, t.DatabaseBytes = max(t.PlaneBytes, s.PlaneBytes), max(t.DatabaseBytes, s.DatabaseBytes)
+		t.Refusal = cmp.Or(t.Refusal, s.Refusal)
 		t.PlaneCores += s.PlaneCores * s.LengthS / last.AtS
 		t.DatabaseCores += s.DatabaseCores * s.LengthS / last.AtS
 	}
@@ -87,7 +89,9 @@ func (r *report) text() string {
 	line("event", "from %.1f s to %.1f s of %.1f s", r.EventS, r.EventEndS, last.AtS)
 	line("checks", "%d answered, %d busy, %d without an answer", t.Answered, t.Busy, t.Unanswered)
 	line("rate", "steady %.0f/s, peak %.0f/s", r.SteadyRate, r.PeakRate)
-	line("later rate", "%+.1f %% to %+.1f %% of steady, from one interval after the event", 100*(r.LaterLowRate/r.SteadyRate-1), 100*(r.LaterHighRate/r.SteadyRate-1))
+	if r.SteadyRate > 0 {
+		line("later rate", "%+.1f %% to %+.1f %% of steady, from one interval after the event", 100*(r.LaterLowRate/r.SteadyRate-1), 100*(r.LaterHighRate/r.SteadyRate-1))
+	}
 	line("latency", "p50 %.1f ms, p99 %.1f ms in the worst sample", t.P50Ms, t.P99Ms)
 	line("people", "%d commands succeeded (%d orders), %d failed; p99 %.1f ms in the worst sample", t.Commands, r.Orders, t.FailedCommands, t.CommandP99Ms)
 	line("planed", "%.2f cores on average, at most %d MiB", t.PlaneCores, t.PlaneBytes>>20)
@@ -104,6 +108,9 @@ func (r *report) text() string {
 	}
 	w := r.Wrong
 	line("wrong states", "%d absent, %d clones, %d refused, %d doubled, %d unfinished", w.Absent, w.Clones, w.Refused, w.Doubled, w.Unfinished)
+	if t.Refusal != "" {
+		line("first refusal", "%s", t.Refusal)
+	}
 	return b.String()
 }
 
