@@ -225,7 +225,11 @@ func (w *world) startTraffic() *traffic {
 	})
 	mo, page := w.newPerson("mo", ""), w.signIn()
 	tr.repeat(func() {
-		if a := w.once(w.url, mo.login(w.url, "")); a.status != 200 && !a.later() {
+		a := w.once(w.url, mo.login(w.url, ""))
+		for ; a.later() && w.t.Context().Err() == nil && !w.t.Failed(); a = w.once(w.url, mo.login(w.url, "")) {
+			time.Sleep(300 * time.Millisecond)
+		}
+		if a.status != 200 && !a.later() {
 			w.t.Errorf("a login got %d: %s", a.status, a.body)
 		}
 	})
