@@ -98,9 +98,9 @@ var inherited = []string{"LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES"
 
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Environ returns the environment of a new session, before the variables of the session's request
-// are added. It resembles the environment of a new login. Only PATH, TMPDIR and the variables in
-// `inherited` are copied from agentd's own environment.
+// Environ returns the environment of a new session, before the variables that the client requested are added.
+// It resembles the environment of a new login. Only PATH, TMPDIR and the variables in `inherited` are copied
+// from agentd's own environment.
 func (a Account) Environ(getenv func(string) string) []string {
 	path := getenv("PATH")
 	if path == "" {

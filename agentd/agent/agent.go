@@ -1,13 +1,12 @@
 // Package agent connects the parts of agentd and decides when it exits.
 //
-// agentd exits only after an explicit stop, for a restart or update that hands over
-// to another program, to get new groups (see AwaitsGroups), on a signal, or if a new
-// installation has replaced its data directory (R29).
-// A refusal from the plane, an error, a full disk, a missing network or a missing socket directory
-// never makes it exit. It reports such a state and tries again.
+// agentd exits in only five cases (R29): it is stopped explicitly, it hands over to another program in a
+// restart or update, it must pick up new groups (see AwaitsGroups), it receives a signal, or a new installation
+// has replaced its data directory. A refusal from the plane, an error, a full disk, a missing network or a
+// missing socket directory never makes it exit. It reports such a state and tries again.
 //
-// On an explicit stop, agentd creates the latch, reports `stopping` to the plane in a last check
-// with its own deadline, and exits. Some service managers do not check the latch and would start
+// On an explicit stop, agentd creates the latch, sends the plane a final check that reports `stopping`, and
+// exits. The final check has its own deadline. Some service managers do not check the latch and would start
 // agentd again at once. With such a service manager, agentd keeps running and sends nothing.
 //
 // On a restart, agentd reports the restart to the plane. The process then replaces its program
@@ -59,8 +58,8 @@ import (
 )
 
 const (
-	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this
-	// time, it reports that reason to the plane.
+	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this time,
+	// it reports that reason to the plane.
 	reasonHolds = 2 * time.Minute
 	// recheckEvery is how often agentd measures the capacity and refreshes the blockers it detects itself.
 	recheckEvery = 30 * time.Second
@@ -79,7 +78,7 @@ type Agent struct {
 	// set them to the children that were started before a restart. After Run, pass them on to the
 	// program that replaces this one.
 	Children []int
-	// Groups holds the account's group IDs from when the process started (login.Groups.AtStart). Like
+	// Groups holds the group IDs that the account had when the process started (login.Groups.AtStart). Like
 	// Children, it is passed on to the program that replaces this one.
 	Groups []int
 	// Sockets are listening sockets that stay open during a restart. Before Run, set them to the
@@ -136,7 +135,7 @@ type action struct {
 	kind   string // actionStop, actionStart, actionRestart or actionLeave
 	reason string
 	trial  Trial
-	signal bool // a signal asks for the stop, so the process must exit
+	signal bool // a signal caused this action, so the process must exit
 }
 
 const (
@@ -194,8 +193,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	checks := a.startChecks()
 	a.notify(daemon.SdNotifyReady)
 	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
-	// Do not report a restart to the service manager as a stop. It would kill this process, which the restarted
-	// agentd reuses.
+	// Do not report a restart as a stop. The service manager would then kill this process, but the restarted
+	// agentd needs to run in it.
 	defer func() {
 		if !errors.Is(err, ErrHandoff) {
 			a.notify(daemon.SdNotifyStopping)
@@ -227,7 +226,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			latch.Stop(a.Dirs).Persist()
 			latch.Drain(a.Dirs).Persist()
 			if checks == nil && !a.staysWhenStopped() && latch.Stop(a.Dirs).Present() {
-				return nil // the service manager sees the latch now
+				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
 			a.stopIfLatched()
 			a.sessions.SweepSoon()
@@ -346,8 +345,8 @@ func (a *Agent) setUp(ctx context.Context) error {
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
 	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if the file cannot be examined, assume that it exists
 	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then
-	// begins in the stopped state. Under other service managers, a latch must have appeared since the start,
-	// and stopIfLatched handles it.
+	// begins in the stopped state. Under any other service manager, a latch can only have been created after
+	// agentd started; stopIfLatched handles that case.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
@@ -460,8 +459,8 @@ func (a *Agent) writeFacts() {
 	debug.FreeOSMemory()
 }
 
-// OrderAudience returns the value that orders for this machine are addressed to. It
-// proves knowledge of the installation ID without revealing it (R37).
+// OrderAudience returns the value that orders for this machine are addressed to. The value proves knowledge of
+// the installation ID without revealing it (R37).
 func OrderAudience(data string) string {
 	b, err := durable.ReadPrivate(filepath.Join(data, place.InstallationFile), 256)
 	if err != nil {

@@ -74,7 +74,8 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
-	// Load Echo first, so that a check never acknowledges a probe request while reporting older results.
+	// Read the echoes before the probe results, so that a check never acknowledges a probe request while
+	// reporting older results.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
 	b.Readiness, b.Own = a.probes.Snapshot()
@@ -106,8 +107,8 @@ func (a *Agent) checkSoon() {
 	}
 }
 
-// checkAccepted hands the plane's requests to the answerers, and tells the order runner whether
-// orders are waiting. It does not block.
+// checkAccepted passes on the plane's log and probe requests, and tells the order runner whether orders are
+// waiting. It does not block.
 func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)

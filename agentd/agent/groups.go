@@ -19,7 +19,8 @@ func (a *Agent) underSystemd(scope string) bool {
 
 // AwaitsGroups reports whether this process is about to exit to pick up changed groups. If so, the caller must
 // not start work. Only a systemd system service exits for this reason; systemd then restarts it with the
-// account's current groups. If `ask` is false, the groups are looked up only if /etc/group has changed.
+// account's current groups. Setting `ask` forces a group lookup; otherwise the groups are looked up only if
+// /etc/group has changed.
 func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	if ask || a.groups.Outdated() {
 		before := a.groups.Change()

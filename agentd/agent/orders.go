@@ -100,7 +100,7 @@ func (a *Agent) pauseOrders() {
 }
 
 // setSigners stores the signers' fingerprints, which agentd sends with every check. When a person is locked
-// out, the plane uses them to list the machines that still accept that person's key.
+// out, the plane uses the fingerprints to list the machines that still accept that person's key.
 func (a *Agent) setSigners(keys []wire.Signer) {
 	all := make([]string, 0, len(keys))
 	for _, s := range keys {
@@ -111,8 +111,8 @@ func (a *Agent) setSigners(keys []wire.Signer) {
 	a.signers.Store(&all)
 }
 
-// orderRecipient returns the public key with which orders for this machine are encrypted. It returns ""
-// until the journal of orders has been opened.
+// orderRecipient returns the public key for encrypting orders to this machine, or "" if the order journal is
+// not open yet.
 func (a *Agent) orderRecipient() string {
 	if r := a.orders.Load(); r != nil {
 		return r.Gate.Address.Recipient
@@ -220,7 +220,7 @@ func notStarted(err error) error {
 		return waits(wire.CodeBusy)
 	case wire.DiskFull(err):
 		return waits(wire.CodeDiskFull)
-	case errors.As(err, &ws): // keep only the code: the text can contain script output, which must not be logged (R39)
+	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
 		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
 	}
 	return err
@@ -241,8 +241,8 @@ func (existing) Replace([]byte) error {
 	return errors.New("the existing journal is damaged; restart agentd to replace it")
 }
 
-// OrderRecipient returns the public key with which orders for this machine are encrypted. The key is in
-// the journal of orders. If there is no journal, OrderRecipient creates it.
+// OrderRecipient returns the public key for encrypting orders to this machine. It reads the key from the order
+// journal, which it creates if necessary.
 func OrderRecipient(data string) (string, error) {
 	j, _, err := order.Open(existing{order.Disk(filepath.Join(data, place.OrdersFile))})
 	if err != nil {

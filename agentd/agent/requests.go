@@ -17,7 +17,8 @@ import (
 	"fleet.example/fleet/core/wire/logtext"
 )
 
-// answeredKinds is the value of wire.CheckBody.Answers.
+// answeredKinds lists the kinds of plane request that this agent supports. Every check sends the list in
+// wire.CheckBody.Answers.
 var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
 
 // answerer handles one kind of request from the plane (R16).
@@ -105,7 +106,7 @@ func (a *Agent) answerLogs(ctx context.Context) {
 	})
 }
 
-// answerLog uploads the log, unless an earlier run of agentd has answered the same request.
+// answerLog uploads the log, unless an earlier run of agentd has already answered the same request.
 func (a *Agent) answerLog(ctx context.Context, r request) error {
 	note, value := filepath.Join(a.Dirs.Data, place.LogRequestFile), r.at.UTC().Format(time.RFC3339Nano)+"\n"
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {

@@ -52,7 +52,7 @@ func (s *Sockets) String() string {
 	return strings.Join(words, " ")
 }
 
-// Bequeath makes the sockets stay open when this process replaces its program.
+// Bequeath clears the sockets' close-on-exec flags, so that the restarted agentd inherits them.
 func (s *Sockets) Bequeath() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -70,8 +70,8 @@ func (a *Agent) serve(ctx context.Context) {
 // loopbackName is the name of the loopback listener in Sockets.
 const loopbackName = "loopback"
 
-// serveLoopback serves the loopback port, if a person configured one. If it cannot open the port,
-// it reports a blocker and tries again.
+// serveLoopback serves the loopback port, if one is configured. If it cannot open the port, it reports a
+// blocker and tries again.
 func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 	addr := a.Listen
 	if addr == "" {
@@ -273,8 +273,8 @@ func (a *Agent) Restart() error {
 	return nil
 }
 
-// Trial is a new version to try. Unless the plane answers one of its checks in time, agentd rolls back to the
-// old version.
+// Trial is a new version to try. agentd rolls back to the old version unless the plane answers a check from the
+// new one in time.
 type Trial struct {
 	Artifact string
 	Within   time.Duration // time limit for the first answered check; 0 means the default
@@ -323,13 +323,13 @@ func (a *Agent) Drain(on bool) error {
 // Draining reports whether the machine refuses new sessions.
 func (a *Agent) Draining() bool { return a.draining.Load() }
 
-// Probe runs the probes and waits for them. The plane gets the result with an early check.
+// Probe runs the probes and waits for them. It then triggers a check to send the results to the plane.
 func (a *Agent) Probe(ctx context.Context) error {
 	defer a.checkSoon()
 	return a.probes.Now(ctx)
 }
 
-// Reload reads the credential files and the proxy setting again, and makes a check.
+// Reload rereads the credential files and the proxy setting, and then triggers a check.
 func (a *Agent) Reload() {
 	if a.replaced() {
 		a.send(action{kind: actionLeave})

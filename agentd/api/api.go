@@ -1,19 +1,20 @@
 // Package api serves the HTTP API of agentd on two UNIX sockets and, if a person enables it, on a
 // loopback TCP port.
 //
-// agent.sock is the data path. Every request needs a token. Without a valid token, every request
-// gets the same 401, so a client cannot find out which paths exist (R31). mint.sock creates tokens,
-// and agentd's own commands use it to talk to the running agent. Requests to mint.sock need no
-// token, because the file mode and the check of the peer's UID restrict it to this account.
+// agent.sock is the data path. Every request needs a token. Without a valid token, every request gets the same
+// 401, so a client cannot find out which paths exist (R31). mint.sock creates tokens, and agentd's own commands
+// use it to talk to the running agent. Requests to mint.sock need no token, because the socket's file mode and
+// a peer UID check keep other accounts out.
 //
 // A token can be limited to a workspace (R33):
 //
-//   - Files are opened through os.Root in the workspace's directories. Copies and watches continue
-//     from the opened directory, never from a path.
+//   - Files are opened through os.Root in the workspace's directories. Copies and watches then work relative to
+//     the open directory and never resolve its path again.
 //   - Such a token cannot see or use copies and watches that belong to other tokens.
 //   - A forward may connect to a UNIX socket in the workspace or to a loopback port. The socket cannot be
 //     replaced between the check and the connection. Ports are allowed because every account on the machine can
-//     reach them anyway. Other UNIX sockets are refused, because agentd could open every socket of the account.
+//     reach them anyway. Other UNIX sockets are refused, because the token would otherwise give access to all
+//     of the account's sockets.
 //   - The limit applies to the API only. A command has the full rights of the account.
 //
 // When agentd restarts in place, the new program inherits the listening sockets, their queues, and all

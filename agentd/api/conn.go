@@ -98,8 +98,8 @@ func (c *slotConn) Close() error {
 	return c.stream.Close()
 }
 
-// hasSlot reports whether the connection has a regular slot. It exchanges an extra slot for
-// a regular one if possible.
+// hasSlot reports whether the connection has a regular slot. If the connection has an extra slot, hasSlot first
+// tries to trade it for a regular one.
 func (c *slotConn) hasSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +152,7 @@ func recordState(conn net.Conn, state http.ConnState) {
 }
 
 // busy reports whether a request is being read or answered. A new connection is busy too, because its first
-// bytes may have just arrived. During a handover, it stays busy until the old agentd closes it.
+// bytes may have just arrived. During a handover, a new connection stays busy until the old agentd closes it.
 func (c *slotConn) busy() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

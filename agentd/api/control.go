@@ -85,9 +85,9 @@ func (s *Server) undrain(w http.ResponseWriter, _ *http.Request) error {
 // maxTrial is the longest time that a client can give a new version to prove that it works.
 const maxTrial = time.Hour
 
-// update switches to another installed version. This is refused while sessions run or
-// workspaces are being prepared (R4), even if they began after the client last checked. A
-// rollback sets BesideSessions and is not refused.
+// update switches to another installed version. It refuses while sessions are running or workspaces are being
+// prepared (R4), because such work may have begun since the client last asked for the status. A rollback sets
+// BesideSessions to skip this test.
 func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	var req wire.UpdateRequest
 	if err := readBody(w, r, &req); err != nil {

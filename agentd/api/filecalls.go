@@ -11,7 +11,7 @@ import (
 const (
 	// maxFileCalls limits how many file requests are in progress.
 	maxFileCalls = 128
-	// slowAfter is how long a client may take for one piece of a file before it is considered slow. Once
+	// slowAfter is how long a client may take to transfer one piece of a file before it is considered slow. Once
 	// maxFileCalls is reached, a new request can evict a slow client's request.
 	slowAfter = 5 * time.Second
 )
@@ -68,7 +68,7 @@ func (c *fileCallSet) end(n *fileCall) {
 	}
 }
 
-// fileCall is a file request. It measures how long its client takes for the current piece.
+// fileCall is a file request. It measures how long its client takes to transfer the current piece of the file.
 type fileCall struct {
 	rc *http.ResponseController
 

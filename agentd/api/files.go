@@ -136,8 +136,8 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	return nil
 }
 
-// parseRange parses a Range header with one range of bytes. A range that extends beyond the
-// end of the file is cut there.
+// parseRange parses a Range header with one range of bytes. A range that extends beyond the end of the file is
+// truncated.
 func parseRange(header string, size int64) (from, to int64, partial bool, err error) {
 	if header == "" {
 		return 0, size, false, nil
@@ -170,7 +170,7 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 	return from, max(from, to), true, nil
 }
 
-// writeFile stores a file. The request can contain the checksum as a trailer.
+// writeFile stores a file. The client may send the file's checksum in a trailer.
 func (s *Server) writeFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.Files, p string, q url.Values) error {
 	i, err := f.Write(files.Content{
 		Path: p, Mode: q.Get("mode"), OnConflict: q.Get("on_conflict"), Match: unquote(r.Header.Get("If-Match")),
@@ -187,7 +187,7 @@ func (s *Server) writeFile(w http.ResponseWriter, r *http.Request, c *fileCall, 
 // unquote removes the quotes of an entity tag.
 func unquote(tag string) string { return strings.Trim(tag, `"`) }
 
-// pacedWriter writes to the client with a deadline for each piece.
+// pacedWriter writes to the client, setting a deadline for each piece.
 type pacedWriter struct {
 	io.Writer
 	*fileCall
@@ -197,7 +197,7 @@ func (m pacedWriter) Write(p []byte) (int, error) {
 	return m.transfer(p, m.Writer.Write, m.rc.SetWriteDeadline)
 }
 
-// pacedReader reads the client's body with a deadline for each piece.
+// pacedReader reads the request body, setting a deadline for each piece.
 type pacedReader struct {
 	io.Reader
 	*fileCall

@@ -116,7 +116,7 @@ func targetError(to string, err error) error {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
 		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing listens on %.64s on the machine", to))
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.EAGAIN): // the queue of the listening socket is full
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.EAGAIN): // the target's listen queue is full
 		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the program that listens on %.64s on the machine does not accept connections at the moment", to))
 	case errors.Is(err, fs.ErrPermission):
 		return refuse(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))

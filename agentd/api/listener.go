@@ -94,7 +94,7 @@ type Listener struct {
 	closed       chan struct{}
 
 	mu         sync.Mutex
-	inherited  []net.Conn // accepted connections that are carried across a restart and have no slot yet
+	inherited  []net.Conn // connections carried across a restart; they have no slot yet
 	handedOver *Left      // the files for the restarted agentd; nil until handOver is called
 	open       map[*slotConn]struct{}
 }
@@ -111,7 +111,7 @@ func (l *Listener) use(s rawListener, left []net.Conn) *Listener {
 	return l
 }
 
-// Close closes the listener. It also ends an Accept that waits for a slot.
+// Close closes the listener. It also unblocks an Accept call that is waiting for a slot.
 func (l *Listener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	l.mu.Lock()
@@ -233,8 +233,8 @@ func (l *Listener) handOver() {
 	l.Close()
 }
 
-// handOverConns passes the connections that have not sent a request yet to the restarted agentd. Call it after
-// the last Accept has returned.
+// handOverConns gives the restarted agentd every connection that has not sent a request yet. Call it after the
+// last Accept has returned.
 func (l *Listener) handOverConns() {
 	l.mu.Lock()
 	if l.handedOver == nil {
@@ -256,9 +256,8 @@ func (l *Listener) handOverConns() {
 	}
 }
 
-// conns returns the open connections. It does not lock their mutexes, because a connection's mutex
-// must never be locked while the listener's mutex is locked. Callers lock them after conns has
-// returned.
+// conns returns a snapshot of the open connections, so that the caller can lock them without holding l.mu. A
+// connection's mutex must never be acquired while l.mu is held.
 func (l *Listener) conns() []*slotConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

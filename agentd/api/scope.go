@@ -23,8 +23,8 @@ func withScope(r *http.Request, workspace string) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), scopeKey{}, workspace))
 }
 
-// filesOf returns the files to which the request's token gives access. The caller must call release() after it
-// has opened the files that it needs. release() does not close those files.
+// filesOf returns the view of the file system that the request's token allows. The caller must call release()
+// once it has opened the files that it needs; those files stay open.
 func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err error) {
 	scope := scopeOf(r)
 	within := func(tree files.Tree, home string) *files.Files {

@@ -13,8 +13,8 @@ type HTTP struct {
 }
 
 const (
-	// endGrace is how long agentd waits for requests in progress when it exits. One of them can be
-	// the request that stops agentd.
+	// endGrace is how long agentd waits for requests in progress when it exits. One of them may be the request
+	// that stops agentd.
 	endGrace = time.Second
 	// handOverGrace is how long agentd waits for requests in progress when it restarts in place. It
 	// is longer than endGrace, because no new client is refused during this time: new clients wait

@@ -248,10 +248,10 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 	return nil
 }
 
-// handToHost passes a client's connection to the session host. `read` holds the bytes that agentd has already
-// read from the client. Old session hosts cannot take over a connection. For them, handToHost also returns the
-// first bytes of the answer, and the caller must relay the rest. If the session host hangs up, the session has
-// just ended. handToHost then retries until the session host has exited, and returns a nil HostConn.
+// handToHost passes a client's connection to the session host. `read` holds the bytes that agentd has already read
+// from the client. If the session host is too old to take over a connection, handToHost also returns the first
+// bytes of its answer, and the caller must relay the rest. A session host that hangs up has just finished its
+// session. In that case, handToHost retries until the session host has exited, and then returns a nil HostConn.
 func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
@@ -290,9 +290,9 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 }
 
 // relay copies bytes between a client and a session host until one side closes. `answer` contains the first
-// bytes from the session host, which relay sends to the client first. When the client closes, relay reports
-// that to the session host, which then ends the stream. A failed write to the session host does not end the
-// relay, because the final frame may still be on its way to the client.
+// bytes from the session host, which relay sends to the client first. When the client disconnects, relay tells
+// the session host, which then ends the stream. A failed write to the session host does not end the relay,
+// because the final frame may still be on its way to the client.
 func relay(client, host net.Conn, answer []byte) {
 	sent := make(chan struct{})
 	go func() {
@@ -308,10 +308,9 @@ func relay(client, host net.Conn, answer []byte) {
 	<-sent
 }
 
-// closeAfterClient closes the connection after all data was sent. If data arrives on a closed TCP
-// connection, such as a late acknowledgement, TCP discards what is still in flight.
-// closeAfterClient therefore waits until the client has closed its side, or has sent nothing for a
-// while.
+// closeAfterClient closes the connection once all data has been sent. A closed TCP socket discards its unsent
+// data if anything more arrives, such as a late acknowledgement frame. closeAfterClient therefore waits until
+// the client has closed its side, or has sent nothing for a while.
 func closeAfterClient(client net.Conn) {
 	defer client.Close()
 	t, ok := rawConn(client).(*net.TCPConn)

@@ -9,7 +9,7 @@ import (
 
 const (
 	// readerStall is how long a client may stop reading before agentd disconnects it. The client can then
-	// reconnect and resume with the token from its last event.
+	// reconnect and resume with the resume token from its last event.
 	readerStall = 10 * time.Minute
 	// eventsAtOnce is approximately how many bytes of events are sent in one write.
 	eventsAtOnce = 64 << 10

@@ -91,8 +91,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 	if err != nil {
 		return nil, err
 	}
-	// Set the directory and the variables in a repeated request too. If the first request could not
-	// start the session, the repeated request starts it.
+	// Do this for a retried request too: if the first attempt failed to start the session, the retry will start it.
 	req.Dir = workspace.Inside(ws, s.Workspaces.Account.Expand(req.Dir))
 	req.Env = workspace.Variables(ws, req.Env)
 	return leave, nil

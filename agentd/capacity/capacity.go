@@ -1,5 +1,5 @@
-// Package capacity measures the machine's resources: processors, load, free memory, free disk
-// space and running work. It must not know the plane or the probes.
+// Package capacity measures the machine's resources: processors, load, free memory, free disk space and running
+// work. It must not depend on the plane or the probes.
 //
 // A check reads the latest values from memory, so a hung disk delays only the Reader (R17).
 //
@@ -91,7 +91,7 @@ func (r *Reader) Read() {
 	defer r.mu.Unlock()
 	c, err := r.Measure()
 	if err != nil {
-		return // the probes read the same sources, and log the error
+		return // no need to log: the probes hit the same error and log it
 	}
 	before, below := r.Last(), floorsOf(c)
 	if before == nil {
@@ -128,7 +128,7 @@ func steadyBytes(reported, measured int64) int64 {
 }
 
 // steadyLoad rounds the measured load to a multiple of 0.5. It keeps the previously reported load until the
-// measurement differs from it by both 0.4 and 12.5 percent.
+// measurement differs from it by at least 0.4 or one eighth, whichever is larger.
 func steadyLoad(reported, measured float64) float64 {
 	if math.Abs(measured-reported) < max(0.4, reported/8) {
 		return reported

@@ -22,16 +22,16 @@
 //
 // The invariant holds after each of these steps:
 //
-//  1. The machine creates a key. It writes and syncs a temporary file without a certificate,
-//     renames it to certificate.next, syncs the directory and reads the file back. The plane does
-//     not know the key yet. If certificate.next exists, its key is used and never replaced. The
-//     plane may know that key already, from a request whose answer was lost.
+//  1. The machine creates a key. It writes and syncs a temporary file without a certificate, renames it to
+//     certificate.next, syncs the directory and reads the file back. The plane does not know the key yet. If
+//     certificate.next exists, its key is used and never replaced. The plane may know that key already, because
+//     the answer to an earlier request may have been lost.
 //  2. The machine asks the plane to certify the key. Until a certificate for this key is used, the
 //     plane still accepts the previous key or bearer token, even if the request or the answer was
 //     lost.
-//  3. The machine checks that the certificate is for the key, and writes both with one rename. Only
-//     then does it open a connection with the certificate. It tries the connection before a check
-//     depends on it, so that an unreachable listener does not make a check fail.
+//  3. The machine checks that the certificate is for the key, and writes both with one rename. Only then does
+//     it open a connection with the certificate. It tests the connection before using it for checks, so that an
+//     unreachable listener does not make a check fail.
 //  4. The machine makes a check with the certificate. The first use of the certificate makes the
 //     plane stop accepting the previous key or bearer token. The disk has held the key since step
 //     1.
@@ -59,8 +59,8 @@
 // offset, a machine with a wrong clock may present an expired certificate. The plane then refuses the
 // handshake, and the machine requests a new certificate.
 //
-// A key is presented only if the machine ID in its file is the one in the credential. The files of
-// another machine are therefore not used.
+// A key is presented only if the machine ID in its file matches the ID in the credential, so files copied from
+// another machine are ignored.
 //
 // The check loop calls only methods that do not use the disk (R17).
 package certificate

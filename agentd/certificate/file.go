@@ -27,8 +27,8 @@ const (
 // Held is a private key together with its certificate, if the plane has issued one. A Held is immutable.
 type Held struct {
 	Machine string
-	// Answers is the timestamp of the rotation request for which this key was created, or zero if there was no
-	// request.
+	// Answers identifies, by its timestamp, the rotation request that led to this key. It is zero if no rotation
+	// was requested.
 	Answers time.Time
 	// URL is the address of the mutual TLS listener. Plane is the URL of the plane that issued the certificate.
 	URL, Plane string
@@ -126,9 +126,9 @@ func decode(b []byte) (*Held, error) {
 	return h, nil
 }
 
-// with returns a copy of h with the certificate from the plane's answer. It refuses a certificate for another
-// key or machine, so that the key and the certificate in a file always match. The certificate must be valid at
-// a.IssuedAt. The expiry time comes from the certificate, not from a.ExpiresAt.
+// with returns a copy of h that includes the certificate from the plane's answer. It refuses a certificate for
+// another key or machine, so that the key and the certificate in a file always match. The certificate must be
+// valid at a.IssuedAt. The expiry time comes from the certificate, not from a.ExpiresAt.
 //
 // The issuer of the certificate is not checked here, because the plane's listener checks it at
 // every connection (R27).
@@ -177,8 +177,8 @@ const (
 	maxChain     = 4
 	maxChainText = 32 << 10 // bytes of PEM
 	maxURL       = 300      // bytes
-	// maxLife is the longest time for which a machine uses a certificate. It is also the longest
-	// lifetime that a plane can give a certificate (planed serve --certificate-life).
+	// maxLife is the longest that a machine will use one certificate. It is also the longest lifetime that a
+	// plane can give a certificate (planed serve --certificate-life).
 	maxLife = 48 * time.Hour
 )
 

@@ -31,7 +31,7 @@ var names = [slots]string{NextFile, CurrentFile, PreviousFile, LastingFile}
 // Store holds a machine's keys and certificates. It is safe for concurrent use.
 type Store struct {
 	fs credential.FS
-	// machine returns the ID of the machine in the credential.
+	// machine returns the machine ID that is stored in the credential.
 	machine func() string
 	io      sync.Mutex // held while the disk is used, never during a network request
 
@@ -39,7 +39,7 @@ type Store struct {
 	held    [slots]*Held
 	damaged [slots]string
 	blocked error // why a file could not be read
-	tried   *Held // held[next] after a connection with its certificate has worked, otherwise nil
+	tried   *Held // the next key, once a connection has succeeded with it; otherwise nil
 	spoilt  *Held // key that was refused in a handshake and needs a new certificate
 	problem string
 }
@@ -48,8 +48,8 @@ type Store struct {
 func Open(d credential.FS, machine func() string) *Store {
 	s := &Store{fs: d, machine: machine}
 	s.Reload()
-	// The previous agentd process may already have presented the next key. The plane then accepts only that
-	// key, so present it first.
+	// The previous agentd process may already have presented the next key. If so, the plane now accepts no other
+	// key, so try that one first.
 	s.tried = s.held[next]
 	return s
 }
@@ -169,9 +169,9 @@ func (s *Store) Tried(h *Held) {
 	s.tried = h
 }
 
-// Refused records that a connection with h failed. If h is the next key, the machine must test a
-// connection with it before a check uses it again. `handshake` is true if the server refused h in
-// the TLS handshake. In that case, h needs another certificate.
+// Refused records that a connection using h failed. If h is the next key, checks stop using it until a test
+// connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
+// certificate.
 func (s *Store) Refused(h *Held, handshake bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,7 +184,7 @@ func (s *Store) Refused(h *Held, handshake bool) {
 }
 
 // Stage returns the next key, and creates it if there is none (step 1 in doc.go). `answers` is the timestamp of
-// the plane's rotation request. It is stored only with a newly created key.
+// the plane's rotation request. The timestamp is ignored if the key already exists.
 func (s *Store) Stage(answers time.Time) (*Held, error) {
 	s.io.Lock()
 	defer s.io.Unlock()
@@ -223,8 +223,7 @@ func (s *Store) Certified(h *Held, a wire.CertificateAnswer, plane string) (*Hel
 		is := s.held[i].Same(h)
 		s.mu.Unlock()
 		if is && i >= previous {
-			// The plane was restored from a backup and knows only an earlier key. That key is
-			// therefore used as the next one.
+			// The plane was restored from a backup and knows only an earlier key. Stage that key in certificate.next.
 			if err := s.put(next, n); err != nil {
 				return nil, s.wrote(err)
 			}
@@ -285,8 +284,8 @@ func (s *Store) KeepLasting() error {
 	return s.wrote(s.put(lasting, h))
 }
 
-// Retire renames the current key to certificate.previous, after the plane has
-// accepted the bearer token.
+// Retire renames the current key's file to certificate.previous. Call it once the plane has accepted the bearer
+// token.
 func (s *Store) Retire() error { return s.putAway(current) }
 
 // Abandon gives up the next key, for example after the plane has refused to certify it. The key's file is

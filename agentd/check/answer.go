@@ -21,8 +21,8 @@ func (l *Loop) awaitCertificate() {
 	l.report(errExpired, now, wait)
 }
 
-// noteClock records whether a wrong clock prevents this machine from reaching the plane. Any answer
-// from the plane, even a refusal, shows that its certificate is valid by this machine's clock. A
+// noteClock records whether a wrong clock prevents this machine from reaching the plane. Any answer from the
+// plane, even a refusal, proves that the plane's certificate is valid according to this machine's clock. A
 // failed connection says nothing about the clock.
 func (l *Loop) noteClock(err error) {
 	var off *plane.ClockError
@@ -45,7 +45,7 @@ func (l *Loop) noteClock(err error) {
 
 // unauthorized records that the plane refused a check with wire.CodeUnauthorized, and reports whether the
 // machine is known to be deleted. With a wrong gate token, checks never reveal a deletion. The machine finds
-// out only when it tries to fetch the current token, a request that is exempt from the gate.
+// out only when it tries to fetch the current gate token, because that request needs no gate token.
 func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,8 +73,8 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 		} else if now.Sub(l.revokedAt) >= l.pace.doubt() {
 			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.Machine)
 			if !l.Store.Status().Revoked {
-				// The plane normally refuses this check too. If the plane was wrong and accepts it,
-				// people see why the machine is silent (R11).
+				// The plane normally refuses this final check too. But if the deletion was reported by mistake, the
+				// check gets through and tells people why the machine has gone silent (R11).
 				l.Last(wire.ReasonRevoked)
 			}
 			l.askAgain = now.Add(askAgainEvery)

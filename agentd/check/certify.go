@@ -18,9 +18,9 @@ import (
 )
 
 // listener returns the URL at which the machine presents its certificate. `named` is the URL that came with the
-// certificate. `planes` are those that a person confirmed by an install or a signature; nil entries are
-// ignored. The port always comes from `named`. So does the host if it matches a confirmed plane; otherwise the
-// host comes from planes[0]. A compromised plane therefore cannot redirect the machine to another host (R27).
+// certificate. `planes` lists the planes that a person has confirmed through an install or a signed statement; nil
+// entries are ignored. If the host in `named` belongs to none of them, it is replaced by the host of planes[0]. The
+// port always comes from `named`. A compromised plane therefore cannot redirect the machine to another host (R27).
 func listener(named string, planes ...*credential.Plane) string {
 	host, port := wire.HostOf(planes[0].URL), "443"
 	if to, err := url.Parse(named); err == nil {
@@ -40,8 +40,8 @@ func listener(named string, planes ...*credential.Plane) string {
 	return at
 }
 
-// newKey creates a key or continues with the staged one, gets a certificate for it,
-// and tries the connection before a check depends on it.
+// newKey creates a key (or reuses the staged one), gets a certificate for it, and tests the connection before
+// any check relies on the key.
 func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (moved bool, err error) {
 	r := l.MutualTLS
 	h, err := r.Certs.Stage(request)
@@ -84,10 +84,9 @@ func (l *Loop) needsRenewal(h *certificate.Held) bool {
 	return p != nil && l.MutualTLS.Certs.Due(h, l.planeNow(), p.URL)
 }
 
-// renewNow requests a certificate for the key that the machine presents, even if the key's
-// certificate is still valid. If the plane has refused that key and the bearer token, or if the
-// machine presents no key, renewNow requests a certificate for one of the machine's earlier keys.
-// A plane restored from an older backup may know only an earlier key.
+// renewNow requests a certificate for the key in use, even if the existing certificate is still valid. It tries
+// the machine's earlier keys instead if no key is in use, or if the plane has refused both that key and the
+// bearer token. This helps when the plane was restored from an older backup.
 func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err error) {
 	r := l.MutualTLS
 	l.mu.Lock()

@@ -9,9 +9,8 @@ import (
 
 var errNotAccepted = errors.New("the plane has not accepted a check yet")
 
-// Connect returns a new client for the plane, and the credential of the last accepted check. The client
-// has connections of its own, so its requests do not delay a check (R17). The caller must close the
-// client.
+// Connect returns a new plane client and the credential that the last accepted check presented. The client has
+// connections of its own, so its requests do not delay a check (R17). The caller must close the client.
 func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	l.mu.Lock()
 	cred, stopped := l.answered, l.stopped

@@ -1,25 +1,23 @@
-// Package check reports the machine to the plane with a single loop of short
-// outbound HTTPS requests, called checks (R9).
+// Package check reports the machine's state to the plane in a single loop of short outbound HTTPS requests,
+// called checks (R9).
 //
 // # The loop never waits for a disk
 //
-// The loop waits only for its own timer and for the plane (R17). The content of a
-// check comes from memory. Everything that an answer requires on disk or in further
-// requests, such as rotating a credential, is done by a second goroutine, the
-// worker.
+// The loop waits only for its own timer and for the plane (R17). The content of a check comes from memory. A
+// second goroutine, the worker, does all follow-up work that needs the disk or another request, such as
+// rotating a credential.
 //
 // # Refusals
 //
-// A refusal never makes the loop discard a credential. The loop stops its checks only if the plane
-// reports twice, with `revoked`, that this machine was deleted (R22). Both answers must name this
-// machine and come over TLS that was verified with the plane's roots. They must be at least a
-// minute apart, without another answer between them. In a test lab with the floor D, the minute is
-// replaced by 6 × D. The loop then waits until a person installs the machine again.
+// A refusal never makes the loop discard a credential. The loop stops its checks only if the plane reports
+// twice, with `revoked`, that this machine was deleted (R22). Both answers must name this machine and come over
+// TLS that was verified with the plane's roots. They must be at least a minute apart, without another answer
+// between them. (In a test lab, the gap is six times the floor.) After the second answer, the loop waits until
+// a person installs the machine again.
 //
-// The plane can report a deletion wrongly, for example if an attacker controls it. For 30 days, a
-// deleted machine therefore asks again once a day. Each time, it makes checks until the plane has
-// reported the deletion twice. If the plane accepts one of these checks, the machine continues as
-// before.
+// The plane may report a deletion that did not happen, for example if an attacker controls it. For 30 days, a
+// deleted machine therefore asks again once a day. Each time, it makes checks until the plane has reported the
+// deletion twice. If the plane accepts one of these checks, the machine continues as before.
 //
 // # Sleep and wrong clocks
 //
@@ -62,10 +60,9 @@ const (
 	wakeEvery = 15 * time.Second
 	idleWait  = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
-	// A deleted machine periodically asks the plane whether it is still deleted. The first attempt comes
-	// askAgainFirst after agentd starts, because some machines run only a few hours a day. Later attempts are
-	// askAgainEvery apart, and each times out after askAgainWithin. The attempts end askAgainFor after the
-	// deletion.
+	// A deleted machine periodically asks the plane to confirm the deletion. The first attempt comes askAgainFirst
+	// after agentd starts, because some machines run only a few hours a day. Later attempts are askAgainEvery apart,
+	// and each times out after askAgainWithin. The attempts end askAgainFor after the deletion.
 	askAgainFirst  = time.Hour
 	askAgainEvery  = 24 * time.Hour
 	askAgainWithin = 15 * time.Minute
@@ -89,8 +86,8 @@ type Loop struct {
 	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
 	// Body returns the content of a check, from memory.
 	Body func() wire.CheckBody
-	// Changed is called after any change that may raise or clear a blocker: a change in the credential's state,
-	// in the result of its last write, in ClockProblem or in CertificateProblem.
+	// Changed is called whenever a blocker may need to be raised or cleared: when the credential's state, the
+	// result of the last credential write, ClockProblem or CertificateProblem changes.
 	Changed func()
 	// Skewed is called when Offset has moved by more than offsetMatters from the last reported value, which is
 	// initially 0. Calls are at least skewedGap apart, unless the machine's own clock was set in between.
@@ -124,13 +121,13 @@ type Loop struct {
 	due       time.Time
 	started   time.Time // when the last check began
 	revokedAt time.Time // when the plane first answered `revoked`
-	askAgain  time.Time // time of the next check if the machine was deleted
+	askAgain  time.Time // when a deleted machine next asks the plane to confirm the deletion
 
 	mu                sync.Mutex
 	last              wire.LastCheck
 	lastElapsed       time.Duration // Clock.Elapsed at the last check; setting the clock does not change it
 	lastOK            time.Time
-	okElapsed         time.Duration // Clock.Elapsed at the time lastOK
+	okElapsed         time.Duration // Clock.Elapsed at the last accepted check
 	clockProblem      string        // the result of ClockProblem
 	offset            *time.Duration
 	reportedOffset    time.Duration // the offset when Skewed was last called
@@ -142,7 +139,7 @@ type Loop struct {
 	unanswered        int                   // checks in a row without an answer
 	askPrevious       bool                  // the worker must ask the previous plane for newer signed statements
 	seekStatement     bool                  // a check was refused, so the worker must look for a newer signed statement
-	answered          credential.Credential // credential of the last accepted check
+	answered          credential.Credential // credential that the last accepted check presented
 	unauthorizedCheck bool                  // a check was refused, possibly because of the gate token
 	deleted           bool                  // a request for the gate token revealed that this machine was deleted
 	workerPlane       Plane
@@ -180,7 +177,7 @@ func stripMonotonic(now func() time.Time) func() time.Time {
 // Kick asks for an immediate check. The floor still applies (R10).
 func (l *Loop) Kick() { poke(l.kick) }
 
-// Reload tells the loop that Store and MutualTLS.Certs have read their files again.
+// Reload tells the loop that Store and MutualTLS.Certs have reread their files.
 func (l *Loop) Reload() { poke(l.reload) }
 
 func poke(ch chan struct{}) {
@@ -265,13 +262,12 @@ func (l *Loop) Run(ctx context.Context) {
 // await returns true when a check is due, and false when the context ended.
 func (l *Loop) await(ctx context.Context) bool {
 	for {
-		// Read the time first. Otherwise, a sleep just after Look would make a check due without the
-		// wait for a correct clock.
+		// Read the time before calling Look. Otherwise, if the machine slept right after Look, the next check would
+		// start without waiting for the clock to be synchronized.
 		now := l.Now()
-		// Compare the clocks before every wait, to notice a clock that was set during the last
-		// check. A check takes up to 30 seconds, and a machine often sets its clock soon after it
-		// starts. If the clock was set back, l.started is in the future, and the next check would
-		// wait until then.
+		// Compare the clocks before every wait, in case the wall clock was set during the last check. A check takes
+		// up to 30 seconds, and a machine often sets its clock soon after booting. If the clock was set back,
+		// l.started is in the future, and the next check would wait until then.
 		if c := l.Clock.Look(); c.Matters() {
 			l.Log.Info("the machine slept or its clock was set", "slept", c.Slept.Round(time.Second), "stepped", c.Stepped.Round(time.Second))
 			if l.client != nil {
@@ -280,8 +276,8 @@ func (l *Loop) await(ctx context.Context) bool {
 			if l.MutualTLS != nil {
 				l.MutualTLS.close()
 			}
-			// The agent believes `revoked` only after two such answers a minute apart. A clock step could
-			// make that minute seem to have passed, so forget the first answer.
+			// The agent accepts a deletion only after two `revoked` answers a minute apart. A clock step could make
+			// that minute seem to have passed, so forget the first answer.
 			l.due, l.started, l.revokedAt = l.Now(), time.Time{}, time.Time{}
 			l.mu.Lock()
 			l.clockSet = true
@@ -316,7 +312,7 @@ func (l *Loop) await(ctx context.Context) bool {
 	}
 }
 
-// begin prepares the loop for the checks, after Store has read the credential files.
+// begin sets up the loop's state. Call it each time Store has read the credential files.
 func (l *Loop) begin() {
 	l.open()
 	l.mu.Lock()
@@ -326,7 +322,7 @@ func (l *Loop) begin() {
 }
 
 // doubtDeletion lets a deleted machine resume its checks at l.askAgain, because the plane may have reported the
-// deletion wrongly. It stops the checks again if the plane does not answer in time.
+// deletion by mistake. The checks stop again if the plane does not answer in time.
 func (l *Loop) doubtDeletion() {
 	st, now := l.Store.Status(), l.Now()
 	l.mu.Lock()
@@ -342,8 +338,8 @@ func (l *Loop) doubtDeletion() {
 	}
 }
 
-// open makes the client for the plane. The plane's URL and roots come from memory, because reading
-// a file could take long (R17).
+// open makes the client for the plane. The plane's URL and roots come from memory, because reading a file could
+// block (R17).
 func (l *Loop) open() {
 	if l.client != nil {
 		l.client.Close()
@@ -442,8 +438,8 @@ const offsetMatters = 5 * time.Second
 const skewedGap = time.Minute
 
 // body returns the body of a check, at most wire.MaxCheckBody bytes long. If the presented secret or key was
-// created for a rotation request, the body echoes that request (R16). The plane ignores the echo of an unknown
-// request.
+// created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches
+// none of its requests.
 func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	b := l.Body()
 	b.Lifecycle, b.CheckURL = life, l.url

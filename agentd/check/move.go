@@ -15,7 +15,7 @@ import (
 // statements. It asks again each time the count doubles.
 const askPreviousAfter = 3
 
-// countUnanswered counts checks that the plane did not answer. A refusal counts as an answer.
+// countUnanswered counts checks that the plane did not answer. Any answer, even a refusal, resets the count.
 func (l *Loop) countUnanswered(err error) {
 	var r *plane.Refusal
 	l.mu.Lock()

@@ -31,10 +31,10 @@ type MutualPlane interface {
 // certificate explains how a machine gets a key and a certificate, and how it goes
 // back to a bearer token.
 //
-// A check presents the client certificate if the machine has a usable one. If the plane refuses it,
-// the machine tries the next key, the current key and the bearer token in turn. The plane always
-// accepts one of these three, even if an answer was lost. An expired certificate is not presented.
-// The worker replaces it, because that needs the disk.
+// A check presents the client certificate if the machine has a usable one. If the plane refuses it, the machine
+// tries the next key, the current key and the bearer token in turn. The plane always accepts one of these
+// three, even if an answer was lost. An expired certificate is not presented. Renewing it needs the disk, so
+// the worker does that.
 type MutualTLS struct {
 	Certs *certificate.Store
 	// Dial makes a client for the listener at url. At each handshake, the client presents the
@@ -53,7 +53,7 @@ type MutualTLS struct {
 	// Guarded by the loop's mu.
 	by                 *auth // what the last accepted check presented; nil after a refusal
 	renew              bool  // request a new certificate, even if the current one is valid
-	renewEarlier       bool  // request the new certificate for an earlier key
+	renewEarlier       bool  // when renewing, use an earlier key instead of the current one
 	certificateRefused bool  // the plane refused the last certificate request
 	toBearer           bool  // present the next-generation bearer token
 	mutual             MutualPlane
@@ -82,9 +82,8 @@ func (l *Loop) setProblem(problem string) {
 	}
 }
 
-// candidate is what the next check presents. The plane accepts one of the machine's
-// keys or its bearer token. After a lost answer, the machine finds out which one by
-// trying them in turn.
+// candidate selects the key or token that the next check presents. After a lost answer, the machine does not
+// know which of them the plane accepts, so it tries each in turn.
 type candidate int
 
 const (
@@ -127,8 +126,8 @@ type auth struct {
 	cert *certificate.Held
 }
 
-// answers returns the timestamp of the rotation request for which this key or token was created, or zero if
-// there was no request.
+// answers returns the timestamp of the rotation request that led to this key or token, or zero if no rotation
+// was requested.
 func (a auth) answers() time.Time {
 	if a.cert != nil {
 		return a.cert.Answers
@@ -136,8 +135,8 @@ func (a auth) answers() time.Time {
 	return a.cred.Answers
 }
 
-// planeNow returns the plane's time, if the offset to its clock is known, and this
-// machine's time otherwise.
+// planeNow returns the time on the plane's clock. If the clock offset is not known yet, it returns this
+// machine's time.
 func (l *Loop) planeNow() time.Time {
 	now := l.Now()
 	if off := l.Offset(); off != nil {
@@ -217,8 +216,8 @@ func (l *Loop) known() *certificate.Held {
 	return nil
 }
 
-// accepted records that the plane accepted a check with the given certificate or bearer token.
-// `generation` is the generation of the bearer token that the plane considers current.
+// accepted records that the plane accepted a check with the given certificate or bearer token. `generation` is
+// the bearer token's current generation, according to the plane.
 func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	if a.cert == nil {
 		l.Store.Accepted(a.cred, now)
@@ -348,8 +347,9 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	return l.renewNow(ctx, client)
 }
 
-// afterBearer runs after the plane has accepted a check with the bearer token. It retires the machine's key, if
-// any, which the plane no longer accepts. If a person asked for mutual TLS, it creates a new key.
+// afterBearer runs after the plane has accepted a check with the bearer token. If the machine has a key, the
+// plane no longer accepts it, so afterBearer retires the key. If a person asked for mutual TLS, afterBearer
+// creates a new key.
 func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS
@@ -376,8 +376,8 @@ func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests)
 	return l.newKey(ctx, client, *req.Rotate)
 }
 
-// afterCertificate continues a rotation of the key or the bearer token after the plane has accepted
-// a check with a certificate.
+// afterCertificate runs after the plane has accepted a check that presented a certificate. It continues any
+// rotation of the key or the bearer token.
 func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, held *certificate.Held, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	if held.Same(certs.Next()) {

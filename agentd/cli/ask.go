@@ -126,8 +126,8 @@ func bridgeCommand() *command.Command {
 		})}
 }
 
-// bridge copies in both directions. It returns when the socket is closed. The end
-// of the input only closes the writing side of the socket.
+// bridge copies data in both directions until the agent closes the socket. When the input ends, bridge closes
+// only the socket's write side.
 func bridge(ctx context.Context, socket string, in io.Reader, out io.Writer) error {
 	nc, err := dialAgent(ctx, socket)
 	if err != nil {

@@ -40,14 +40,14 @@ func App(version string) *command.App {
 	}
 }
 
-// dirs finds the directories of the installation that the command is for.
+// dirs finds the directories of the installation that the command acts on.
 func dirs(ctx context.Context, c *command.Call) (place.Dirs, account.Account, error) {
 	a := account.Current(ctx)
 	d, err := installation.Find(a, c.Getenv, c.String("data"), c.String("runtime"))
 	return d, a, err
 }
 
-// inDirs returns the Run function of a command that needs only the directories.
+// inDirs adapts `run` for use as a command's Run function, passing it the installation's directories.
 func inDirs(run func(ctx context.Context, c *command.Call, d place.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		d, _, err := dirs(ctx, c)

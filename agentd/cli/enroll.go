@@ -64,8 +64,8 @@ older agent is installed, the command updates it, as agentd update does.`,
 		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version) }}
 }
 
-// schemaEnroll is the schema of the document that the command prints when it is done. With --jsonl,
-// the command also prints such a document when it starts to wait.
+// schemaEnroll is the schema of the document that the command prints when it is done. With --jsonl, the command
+// also prints such a document when it starts waiting for approval.
 const schemaEnroll = "fleet.enroll/v1"
 
 // enrollDoc is the document fleet.enroll/v1.
@@ -83,7 +83,7 @@ type enrollDoc struct {
 	UpdatedTo string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
 }
 
-// enrolling is one run of the command.
+// enrolling holds the state of one `agentd enroll` run.
 type enrolling struct {
 	*command.Call
 	version  string
@@ -93,7 +93,7 @@ type enrolling struct {
 	account  account.Account
 	signers  artifact.Signers
 	proxy    proxyPlan
-	deleted  string // ID of the installed machine if the plane no longer has it, otherwise ""
+	deleted  string // this machine's old ID; set only if the plane no longer knows that ID
 	doc      enrollDoc
 }
 
@@ -155,7 +155,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 			return err
 		}
 	}
-	// Do everything that can fail on this machine before a person is asked for approval.
+	// Run all local steps that can fail before asking a person for approval.
 	if err := e.place(bundle, machine != ""); err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	return e.printResult()
 }
 
-// printResult prints the result, and what the person needs to work with the machine.
+// printResult prints the result and the person's next steps.
 func (e *enrolling) printResult() error {
 	e.doc.Status, e.doc.Checked = "enrolled", true
 	if e.WantsJSON() {
@@ -222,9 +222,9 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	return enroll.OpenBundle(dir, e.signers)
 }
 
-// readSigners returns the public keys in --signers in the form that the machine
-// stores, or nil if the flag is not set. An admitted machine ignores --initial-signers, so that
-// a bundle neither removes a key that was added later nor restores a key that was removed.
+// readSigners reads the --signers file and returns its public keys in the stored format, or nil if no file is
+// given. Before admission, it falls back to --initial-signers. An admitted machine ignores that flag, so that
+// rerunning a bundle cannot undo later changes to the signers.
 func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	flag := "signers"
 	if e.String(flag) == "" && !admitted {
@@ -388,8 +388,8 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
 }
 
-// fitRuntime moves the runtime directory of a new service out of /run/user, unless systemd will start the
-// agent. `checked` is the output of `register --check`.
+// fitRuntime chooses a runtime directory outside /run/user for a new service, unless systemd will manage that
+// service. `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
 	if err == nil || e.String("runtime") != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
@@ -401,8 +401,8 @@ func (e *enrolling) fitRuntime(checked []byte) {
 	}
 }
 
-// register runs the service manager plugins of a version. It returns their standard output and
-// their standard error.
+// register runs `fleet-plugins register` from the given version directory, and returns its standard output and
+// standard error.
 func (e *enrolling) register(ctx context.Context, version string, more ...string) (out []byte, said string, err error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(e.dirs.Data, version, artifact.Plugins), append([]string{"register",

@@ -28,10 +28,10 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 		WithHint("to leave that plane, run the same command with --replace")
 }
 
-// goneFromPlane reports whether the plane at the stored URL no longer has the installed machine. Either the
-// plane has deleted the machine, or a new plane with a different root certificate has taken over the URL. The
-// second case is an error without --replace. `roots` is the root certificate that the plane has just
-// presented, or planeclient.SystemRoots.
+// goneFromPlane reports whether the plane at the stored URL no longer knows this machine. Either the plane has
+// deleted the machine, or a new plane with a different root certificate has taken over the URL. The second case
+// is an error unless --replace is given. `roots` is the root certificate that the plane has just presented, or
+// planeclient.SystemRoots.
 //
 // The local state may not show a deletion yet: a running agent needs two checks to confirm it (R22), and a
 // stopped agent makes none. One answer is enough here, because the old credential is kept until a person

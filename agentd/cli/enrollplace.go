@@ -49,8 +49,8 @@ func (e *enrolling) locate() error {
 	return makeData(e.dirs.Data)
 }
 
-// refuseSecond returns an error if the account's only service is in the other scope. An enrollment
-// would create a second machine next to it.
+// refuseSecond returns an error if the account has an agent in the other scope (user or system) but none in
+// this one. Enrolling would give the account a second machine.
 func (e *enrolling) refuseSecond(f place.Facts) error {
 	registered := func(d place.Dirs) bool {
 		_, err := installation.ReadService(d.Data)

@@ -2,7 +2,7 @@ package cli
 
 import _ "embed"
 
-// examples has the examples in the help of every command. See command.App.Examples for the format.
+// examples holds the examples that each command's help shows. See command.App.Examples for the format.
 //
 //go:embed examples.txt
 var examples string

@@ -23,10 +23,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// sessionEnv is the environment variable with the ID of the session in which a command runs.
+// sessionEnv is the environment variable that tells a command its session ID.
 const sessionEnv = "FLEET_SESSION"
 
-// programDir returns the directory that contains this program, without symbolic links.
+// programDir returns the directory that contains this program, with symbolic links resolved.
 func programDir() (string, error) {
 	self, err := os.Executable()
 	if err == nil {
@@ -38,8 +38,8 @@ func programDir() (string, error) {
 	return filepath.Dir(self), nil
 }
 
-// inInstallation is like inDirs, for a command that needs an existing installation of this account.
-// An account can have several installations, so the default is the one that contains this program.
+// inInstallation is like inDirs, but requires the installation to exist and to belong to this account. An
+// account can have several installations, so the default is the one that contains this program.
 func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

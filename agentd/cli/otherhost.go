@@ -28,7 +28,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	if err := installation.MarkShared(data); err != nil {
 		c.Notef("agentd: cannot record that the home is shared: %v", err)
 	}
-	// systemd restarts the agent even after exit code 0. The stop affects only this host.
+	// systemd would restart the agent even after exit code 0, so stop the unit. This affects only this host.
 	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
 		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)

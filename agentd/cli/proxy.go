@@ -61,7 +61,8 @@ func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
 }
 
 // proxyPlan is a planned change to the machine's proxy setting. The new setting is stored only after a test
-// request has reached the plane with it, because a wrong setting would cut off a machine without SSH access.
+// request has reached the plane with it, because a wrong setting could not be fixed remotely on a machine that
+// has no SSH access.
 type proxyPlan struct {
 	dirs   place.Dirs
 	stored *proxy.Setting // the setting on disk, or nil
@@ -79,10 +80,10 @@ func planProxy(ctx context.Context, c *command.Call, d place.Dirs, choice proxy.
 	return proxyPlan{d, stored, choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored), !choice.Value.Empty()}
 }
 
-// setting returns the setting after the change.
+// setting returns the proxy setting that will apply once the plan is carried out.
 func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &proxy.Setting{}) }
 
-// advise adds a hint to an error that says that the plane is unreachable.
+// advise adds a hint about proxies if err reports that the plane is unreachable.
 func (p proxyPlan) advise(err error) error {
 	switch f := fault.Of(err); {
 	case f == nil || f.Exit != fault.Unreachable || p.asked:
@@ -110,20 +111,22 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 	default:
 		notef("HTTPS_PROXY of the login is ignored: %s", err)
 		if p.stored == nil {
-			// The service can have the same variable. If the direct way fails too, the first check reports that.
+			// The service may have the same HTTPS_PROXY, so store an explicit "no proxy" setting. If a direct
+			// connection fails too, the first check reports the error.
 			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
 		}
 	}
 	return nil
 }
 
-// store tests the new setting unless force is set, writes it, and tells a running agent.
+// store tests the new setting (unless `force` is set), writes it, and notifies the agent if it is running.
 func (p proxyPlan) store(ctx context.Context, force bool) error {
 	if err := p.next.Check(); err != nil {
 		return err
 	}
 	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).Plane(); at != nil && !force {
-		// The test must not trust more roots than the service, which does not get these variables from the login.
+		// The service does not inherit these variables from the login. Unset them, so that the test trusts the same
+		// roots as the service.
 		os.Unsetenv("SSL_CERT_FILE")
 		os.Unsetenv("SSL_CERT_DIR")
 		client, err := plane.New(*at, gate, *p.next)

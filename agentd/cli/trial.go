@@ -35,10 +35,10 @@ import (
 // concurrently.
 
 const (
-	// trialWithin is how long a new version has to complete its first successful check.
+	// trialWithin is the time limit for a new version's first successful check.
 	trialWithin = 90 * time.Second
-	// leaveWithin is how long the overseer waits for a failed version to exit. After that, it kills
-	// the failed version, and the service manager starts the version that `current` names.
+	// leaveWithin is how long the overseer waits for a failed version to exit. After that, the overseer kills the
+	// process, and the service manager starts the version that `current` names.
 	leaveWithin = 10 * time.Second
 	trialEvery  = 200 * time.Millisecond
 )

@@ -28,10 +28,10 @@ import (
 // Only a running agent can tell the plane how an order ended. An uninstall that runs as an order
 // therefore has two parts:
 //
-//  1. The order checks everything that can prevent the uninstall, drains the machine so that no new
-//     work starts, starts the second part as a process of its own, and ends.
-//  2. The second part waits until the plane has the result of the order. It then checks again and
-//     removes the installation. If that fails, it ends the drain and logs the error code.
+//  1. The order checks everything that can prevent the uninstall, drains the machine so that no new work
+//     starts, starts the second part as a separate process, and ends.
+//  2. The second part waits until the plane has the result of the order. It then checks again and removes the
+//     installation. If the removal fails, the second part undrains the machine and logs the error code.
 //
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
 // two parts would otherwise leave the machine unreachable.

@@ -46,8 +46,8 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	return e.update(ctx, b)
 }
 
-// place is Bundle.Place, with one exception: an admitted machine with an intact version newer than b
-// keeps its version and its artifact signers, because the keys in an old bundle may be outdated.
+// place is Bundle.Place, with one exception: if the machine is admitted and its installed version is intact and
+// newer than b, it keeps that version and its artifact signers. The keys in an old bundle may be outdated.
 func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
@@ -55,15 +55,16 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	return b.Place(e.dirs.Data, e.signers)
 }
 
-// settleVersion compares the running agent's version with that of b. It either updates the agent or tells the
-// person why not.
+// settleVersion handles a running agent whose version differs from b's. It either updates the agent or explains
+// why the agent keeps its version.
 func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
 		return err
 	}
 	current, installed := filepath.Join(e.dirs.Data, place.CurrentLink), enroll.CurrentVersion(e.dirs.Data)
-	// If the running version is altered or no longer trusted, Bundle.Place has made b current.
+	// Also update if `current` already names b. Bundle.Place switches the link when the running version has been
+	// altered or is no longer trusted.
 	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}

@@ -23,14 +23,14 @@
 //   - No check waits longer than Settle, however often the clock is set: a step during the wait
 //     does not prolong it. On a machine whose clock is never synchronized, each wait ends after
 //     Settle.
-//   - While its clock is being corrected, a machine opens no connection. It therefore neither
-//     presents a certificate nor verifies the plane's certificate at a wrong time.
+//   - While its clock is being corrected, a machine opens no connection. It therefore neither presents a
+//     certificate nor verifies the plane's certificate while the clock is wrong.
 //   - Without such an event, no connection waits.
 //
-// The wait only delays connections. It changes no credential and refuses nothing, and the last check before a
-// stop does not wait. The kernel clears its synchronized status whenever the wall clock is set or the machine
-// wakes up (ntp_clear in the kernel's timekeeping code), so the status is never stale. Systems without this
-// status, such as darwin, never wait.
+// The wait only delays connections. It changes no credential and refuses nothing, and it does not apply to the
+// final check before a stop. The kernel clears its synchronized status whenever the wall clock is set or the
+// machine wakes up (ntp_clear in the kernel's timekeeping code), so the status is never stale. Systems without
+// this status, such as darwin, never wait.
 //
 // Elapsed time is measured on the boot clock, where available, and so is unaffected by clock steps.
 //
@@ -46,7 +46,7 @@ const (
 	// Settle is the longest wait for a synchronized clock. Time daemons set the
 	// clock within seconds after a wake-up.
 	Settle = 20 * time.Second
-	// recheck is how often the kernel is asked during a wait.
+	// recheck is how often the kernel's synchronization status is polled during a wait.
 	recheck = time.Second
 	// matters is how far the clocks must diverge to indicate sleep or a clock step. It is far more than any
 	// delay between reading one clock and the next.
@@ -142,9 +142,9 @@ func (w *Watch) Look() Change {
 	return c
 }
 
-// Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for
-// the returned time and call Hold again. The whole wait is not longer than `most`, which is Settle,
-// or less in a test lab.
+// Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
+// time and call Hold again. The total wait never exceeds `most`. Callers pass Settle, or a shorter time in a
+// test lab.
 func (w *Watch) Hold(most time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

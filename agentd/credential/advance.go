@@ -25,8 +25,8 @@ func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (mov
 	if err != nil || target == nil {
 		return false, err
 	}
-	// An install can replace the files during the request. After the request, the machine therefore
-	// presents the new credential only if the store still holds it.
+	// An install may replace the files while this request is in flight, so check afterwards that the store still
+	// holds the new credential.
 	err = r.Rotate(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
 	var b Behind
 	if err != nil && !(errors.As(err, &b) && b.Behind()) {
@@ -153,7 +153,7 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 	return nil
 }
 
-// moveToNext updates the in-memory state after c, which had disappeared from the disk, was restored as
+// moveToNext updates the in-memory state after the lost credential c has been written back to disk as
 // credential.next.
 func (s *Store) moveToNext(c *Credential) [slots]*Credential {
 	s.mu.Lock()
@@ -238,9 +238,8 @@ func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
 	return nil
 }
 
-// returnTo makes the credential c in credential.lasting the current one again. It deletes all later
-// credentials, because the plane has forgotten them. The next call of prepare creates the generation
-// after c.
+// returnTo reinstates c, the credential in credential.lasting, as the current one. It deletes all later
+// credentials, because the plane has forgotten them. The next call of prepare creates the generation after c.
 func (s *Store) returnTo(c *Credential, held [slots]*Credential, damaged [slots]string) error {
 	for _, i := range []slot{next, previous} {
 		if held[i] != nil {

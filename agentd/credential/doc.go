@@ -21,18 +21,17 @@
 //
 // The invariant holds after each of these steps:
 //
-//  1. The machine creates secret n+1. It writes and syncs a temporary file, renames it to
-//     credential.next, syncs the directory and reads the file back. The plane does not know the
-//     secret yet. After a crash, credential.next is missing or complete, and the plane still
-//     accepts n. If credential.next already exists, its secret is used again, because a repeated
-//     request must be the same request.
+//  1. The machine creates secret n+1. It writes and syncs a temporary file, renames it to credential.next,
+//     syncs the directory and reads the file back. The plane does not know the secret yet. After a crash,
+//     credential.next is missing or complete, and the plane still accepts n. If credential.next already exists,
+//     its secret is used again, because a retried request must carry the same digest.
 //  2. The machine presents n and sends only the digest of n+1. The plane accepts n until n+1 is
 //     used, even if the request or the answer was lost.
-//  3. The machine presents n+1. If the plane refuses it, the machine presents n, one attempt per
+//  3. The machine presents n+1. If the plane refuses it, the machine falls back to n, making one attempt per
 //     interval. The first use of n+1 makes the plane replace n. The disk has held n+1 since step 1.
-//  4. After that success, credential.previous becomes n. It is a hard link, so a full disk does not
-//     prevent it. Then credential.next is renamed to credential. After a crash at any point, n+1 is
-//     in one of these two files.
+//  4. Once n+1 has worked, the machine saves n as credential.previous. It uses a hard link, which works even on
+//     a full disk. Then credential.next is renamed to credential. After a crash at any point, n+1 is in one of
+//     these two files.
 //
 // credential.previous changes only in step 4, when n+1 has worked. The machine therefore keeps n-1
 // until n+1 has worked. A plane that was restored from a backup one generation old accepts only the
@@ -42,11 +41,11 @@
 //
 // # Several forgotten rotations
 //
-// A plane that is restored from an older backup knows none of these three generations. The same
-// happens if an attacker takes over a plane and makes the machine rotate several times, and the
-// plane is then restored. The machine therefore copies the current credential to credential.lasting
-// when the plane has accepted it for a day. It presents this copy after the plane has refused the
-// other credentials. The copy changes only when the plane has accepted a later generation for a day.
+// A plane that is restored from an older backup knows none of these three generations. The same happens if an
+// attacker takes over a plane and makes the machine rotate several times, and the plane is then restored. The
+// machine therefore copies the current credential to credential.lasting once the plane has been accepting it
+// for a day. The machine presents this copy after the plane has refused the other credentials. The copy changes
+// only when the plane has accepted a later generation for a day.
 //
 // If the plane accepts credential.lasting, the machine sends the digest of the following generation
 // again, as above. If the following generation is no longer on the disk, the machine cannot rotate
@@ -59,15 +58,15 @@
 // The plane identifies each rotation request by its timestamp. The machine answers the request by using a
 // secret created for it. The timestamp is stored in the secret's file, so every check that presents the secret
 // can name the request, even after agentd restarts or the plane is restored from a backup. A secret that was
-// staged before the request arrived is not an answer. The machine first promotes that secret and then creates
-// another one (R16).
+// staged before the request arrived does not satisfy the request. The machine first promotes that secret and
+// then creates another one (R16).
 //
 // # Other processes
 //
 // Before each step, the store rereads the files under a lock that all writers share. Two agentd processes can
 // end up in one directory if the separate single-instance lock is unavailable. Both then use whichever secret
-// was staged first, and neither replaces it. Only a damaged credential.next is replaced. The plane cannot have
-// its digest, because each new file is read back before the digest is sent.
+// was staged first, and neither replaces it. Only a damaged credential.next is replaced. The plane cannot know
+// the digest of such a secret, because each new file is read back before the digest is sent.
 //
 // If a file cannot be read, the credential in memory stays valid. Until the file can be read again,
 // nothing is renamed or written. If the current or the staged credential disappears from the disk

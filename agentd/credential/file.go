@@ -20,8 +20,8 @@ import (
 // maxFile is the largest file that is read, in bytes.
 const maxFile = 1 << 20
 
-// FS is the directory that contains the files. The package must keep its invariant if the process
-// crashes after any of these calls.
+// FS is the directory that contains the files. The package must keep its invariant if the process crashes after
+// any call to an FS method.
 type FS interface {
 	Read(name string) ([]byte, error)
 	Write(name string, data []byte) error // creates a new file with mode 0600
@@ -97,8 +97,8 @@ type Credential struct {
 	Machine    string
 	Generation int64
 	Secret     secret.Text
-	// Answers is the timestamp of the rotation request for which this generation was created, or zero if there
-	// was no request. It is stored in the same file as the secret, so the two cannot get out of step (R16).
+	// Answers identifies, by its timestamp, the rotation request that led to this generation. It is zero if no
+	// rotation was requested. It is stored in the same file as the secret, so the two cannot get out of step (R16).
 	Answers time.Time
 }
 

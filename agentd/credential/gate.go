@@ -9,11 +9,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// All machines share the gate token, so it has no generations. The plane names the
-// version that it wants. A new version is written to gate.next, synced and read
-// back before it is presented. It is renamed to gate after the plane has accepted
-// it. The disk therefore always holds the version that was accepted last. If the
-// disk is full, the machine keeps that version and reports the problem.
+// All machines share the gate token, so it has no generations. The plane names the version that it wants. A new
+// version is written to gate.next, synced and read back before it is presented. Once the plane has accepted
+// that version, the file is renamed to `gate`. The disk therefore always holds the version that was accepted
+// last. If the disk is full, the machine keeps that version and reports the problem.
 //
 // If the plane refuses a check, the machine cannot know whether the gate token or
 // the credential is wrong. It then fetches the gate token. This request needs the
@@ -30,11 +29,11 @@ type Fetcher interface {
 
 // gates is the state of the gate token. It is guarded by Store.mu.
 type gates struct {
-	held         *wire.CredentialGate // the token that the plane accepted last, or that an install stored
+	held         *wire.CredentialGate // the most recently accepted or installed token
 	next         *wire.CredentialGate // a fetched token that the plane has not accepted yet
-	nextRefused  bool                 // the plane refused the fetched token, so the machine presents the old one
-	nextAccepted bool                 // the plane accepted the fetched token
-	heldAccepted bool                 // the plane accepted the old token after it had refused the fetched one
+	nextRefused  bool                 // the plane refused `next`, so the machine presents `held`
+	nextAccepted bool                 // the plane accepted `next`
+	heldAccepted bool                 // the plane accepted `held` after refusing `next`
 	problem      string               // why the last write failed
 }
 
@@ -86,8 +85,8 @@ func (s *Store) readGate() (g gates, err error) {
 	return g, nil
 }
 
-// adopt replaces the tokens with those on disk. If gate.next is unchanged, adopt keeps the record
-// of whether the plane accepted or refused it.
+// adopt replaces the tokens with those on disk. If gate.next is unchanged, adopt keeps the record of whether
+// the plane accepted or refused that token.
 func (g *gates) adopt(disk gates) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
 		disk.nextRefused, disk.nextAccepted, disk.heldAccepted = g.nextRefused, g.nextAccepted, g.heldAccepted
@@ -137,10 +136,9 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	return s.stageGate(m)
 }
 
-// SeekGate finds out whether a check was refused because of the gate token. It requests the gate
-// token with one credential after another, starting with the presented one, until the plane accepts
-// one. From then on, the machine presents that credential. `moved` reports whether the machine must
-// present another gate token.
+// SeekGate finds out whether a check was refused because of the gate token. It requests the gate token with
+// each credential in turn, starting with the one in use, until a request succeeds. From then on, the machine
+// presents that credential. `moved` reports whether the machine must present another gate token.
 func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error) {
 	s.mu.Lock()
 	var has int64

@@ -85,13 +85,13 @@ const (
 	Replaced  = "replaced" // this credential replaced an old one, such as that of a deleted machine
 )
 
-// Install stores the credential that an installer provides. Unless `force` is set, it never replaces a working
-// credential, including a later generation for the same machine or a credential for another plane. Repeating an
-// install changes nothing.
+// Install stores the credential that an installer provides. Unless `force` is set, it refuses to replace a
+// working credential that belongs to another plane, or that is at least as new as the provided one for the same
+// machine. Repeating an install changes nothing.
 //
-// It first renames the old credential, then writes the plane's URL and the gate token, and writes
-// the new credential last. Even after a crash in between, the machine therefore never sends a
-// credential to the wrong plane.
+// Install first renames the old credential, then writes the plane's URL and the gate token, and writes the new
+// credential last. Even after a crash in between, the machine therefore never sends a credential to the wrong
+// plane.
 func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err error) {
 	if err := checkDocument(doc); err != nil {
 		return "", err

@@ -19,20 +19,20 @@ import (
 
 // This file changes the plane's URL and trust roots.
 //
-// Invariant: plane.json always holds one configuration that an install wrote or that has worked.
-// Only a statement that was signed by one of this machine's signers can change it.
+// Invariant: plane.json always holds a configuration that either came from an install or has been shown to
+// work. Only a statement that was signed by one of this machine's signers can change it.
 //
 // The plane distributes signed statements: a new URL, or new trust roots. The
 // machine does not trust the plane here. It accepts a statement if all of these are
 // true:
 //
-//   - One of the keys in the file signers signed it, in the namespace for material.
-//     An install writes this file, and the plane cannot change it. The file is read
-//     again each time, so a removed key is no longer accepted.
+//   - It was signed, in the namespace wire.NamespaceMaterial, by a key in the `signers` file. An install writes
+//     this file, and the plane cannot change it. The file is read again each time, so a removed key is no
+//     longer accepted.
 //   - It names the URL that this machine uses now, which proves that it is meant for this plane. As an
 //     exception, a machine installed after the change accepts a statement whose value it already uses.
-//   - Its version is higher than the version of the same kind in plane.json, so that
-//     an old statement cannot be replayed.
+//   - Its version is higher than the one that plane.json records for this kind of statement, so that an old
+//     statement cannot be replayed.
 //
 // The change has four steps:
 //
@@ -50,9 +50,9 @@ import (
 //     configuration. plane.next is then no longer newer than plane.json, so it is
 //     removed.
 //
-// If the plane in use does not answer, the machine asks the plane in plane.previous for newer
-// statements, and for nothing else. A person can therefore undo the change even after the new URL
-// has stopped working. A server at the old URL can only distribute signed statements.
+// If the current plane does not answer, the machine asks the plane in plane.previous for newer statements, and
+// for nothing else. A person can therefore undo the change even after the new URL has stopped working. A server
+// at the old URL can only distribute signed statements.
 //
 // Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky if the
 // machine trusts the system's roots: the old domain may change hands, and its new owner can get a trusted
@@ -66,8 +66,8 @@ const (
 	previousPlaneFile = "plane.previous"
 )
 
-// askPreviousFor limits how long a machine still presents its bearer token to the previous plane after
-// a change. The limit applies only if the machine trusts the system's roots.
+// askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the
+// plane's URL or roots have changed. The limit applies only if the machine trusts the system's roots.
 const askPreviousFor = 30 * 24 * time.Hour
 
 // Try checks that the plane at p recognizes this machine. m is the signed statement that changes
@@ -86,8 +86,8 @@ func (p *Plane) Version(kind string) int64 {
 	return p.TrustVersion
 }
 
-// has reports whether p already has the statement's URL or roots. An install can add retired roots to the
-// current one, and the statement then removes them.
+// has reports whether p already has the statement's URL or roots. The roots match even if p has additional ones: an
+// install may store retired roots next to the current root, and applying the statement removes the retired ones.
 func (p *Plane) has(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)
@@ -98,7 +98,7 @@ func (p *Plane) has(st *wire.Statement) bool {
 // moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
 type moves struct {
 	failures map[string]int // failed trials in a row, by kind
-	skip     map[string]int // how many more checks skip the statement, by kind
+	skip     map[string]int // number of checks to wait before the next trial, by kind
 	problem  string         // why the last statement was not accepted
 	staged   bool           // plane.next may exist
 }
@@ -382,8 +382,7 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 		return err
 	}
 	if err := Replace(s.fs, PlaneFile, b); err != nil {
-		// If Replace failed after the rename, the new configuration is on disk and in use in spite
-		// of the error.
+		// Replace may have failed after its rename. If the new configuration is on disk, use it despite the error.
 		if now, e := s.decodePlane(PlaneFile); e != nil || *now != next {
 			return err
 		}
@@ -414,7 +413,7 @@ func (s *Store) unstage() error {
 	return nil
 }
 
-// Previous returns the configuration before the one in use, or nil.
+// Previous returns the plane configuration that the current one replaced, or nil.
 func (s *Store) Previous() *Plane {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -50,17 +50,17 @@ type Plane struct {
 	TrustVersion int64
 }
 
-// Record is the machine record that the plane confirmed last. It survives a restart, so that a data
-// connection can still be matched with the machine while the plane is down (R5).
+// Record is the machine record as the plane last confirmed it. It survives a restart, so that a client on the
+// data path can still identify the machine while the plane is down (R5).
 type Record struct {
 	Machine    string    `json:"machine"`
 	Generation int64     `json:"generation"`
 	At         time.Time `json:"at"`
-	// Since is when the plane began to accept this combination of Generation and Key. Key identifies
-	// the key of the machine's client certificate. It is empty if the machine presented a bearer token.
+	// Since is when the plane began to accept this combination of Generation and Key. Key is the ID of the client
+	// certificate's key, or "" if the machine presented a bearer token.
 	Since time.Time `json:"since,omitzero"`
 	Key   string    `json:"key,omitempty"`
-	// NoLab is true once any answer from the plane has lacked a test floor (see Store.Lab).
+	// NoLab is true if the machine is known not to be in a test lab (see Store.Lab).
 	NoLab bool `json:"no_lab,omitempty"`
 }
 
@@ -120,9 +120,9 @@ func (s *Store) Reload() {
 	s.reload()
 }
 
-// reload reads the files. It returns the credential that is in memory and has disappeared from the
-// disk, if there is one. If a file cannot be read, its credential in memory stays valid. A process
-// that has run out of file descriptors therefore keeps its identity.
+// reload reads the files. If a credential that is in memory has disappeared from the disk, reload returns it.
+// If a file cannot be read, the in-memory copy stays valid. A process that has run out of file descriptors
+// therefore keeps its identity.
 func (s *Store) reload() (lost *Credential) {
 	var held [slots]*Credential
 	var damaged [slots]string
@@ -146,9 +146,8 @@ func (s *Store) reload() (lost *Credential) {
 			damaged[i] = fmt.Sprintf("%s: %v", name, err)
 		}
 	}
-	// A rotation never leaves files of different machines, or generations in the wrong order. If
-	// there are such files, another program has changed them. Use only the file `credential` then,
-	// and report the others as damaged.
+	// After any rotation, the files name the same machine and their generations are in order. If not, another
+	// program has changed them. In that case, trust only the file `credential`, and report the others as damaged.
 	if c := held[current]; c != nil {
 		for _, i := range []slot{next, previous, lasting} {
 			o := held[i]
@@ -157,9 +156,8 @@ func (s *Store) reload() (lost *Credential) {
 			}
 		}
 	}
-	// If another process was killed after it renamed a file and before it synced the directory, a
-	// power cut could undo the rename of a file that is in use. Sync the directory now to prevent
-	// that.
+	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
+	// power cut cannot undo the rename once the file is in use.
 	for i := range held {
 		s.unsynced = s.unsynced || held[i] != nil && !held[i].is(had[i])
 	}
@@ -277,8 +275,8 @@ func (s *Store) Present() (Credential, bool) {
 }
 
 // Lab reports whether the machine is in a test lab, where the plane may lower the floor (R9). `testFloor` says
-// whether the latest answer contained a test floor. A machine is in a lab only if every answer since its
-// install contained one, so a compromised plane cannot turn ordinary machines into lab machines.
+// whether the latest answer contained a test floor. A machine is in a lab only if every answer since the
+// machine was installed contained one, so a compromised plane cannot turn ordinary machines into lab machines.
 func (s *Store) Lab(testFloor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,7 +322,7 @@ const lastsAfter = 24 * time.Hour
 
 func (r *Record) lasts() bool { return r != nil && r.At.Sub(r.Since) >= lastsAfter }
 
-// Lasts reports whether the plane has accepted the machine's current generation and key for a day.
+// Lasts reports whether the plane has been accepting the machine's current generation and key for at least a day.
 func (s *Store) Lasts() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -374,7 +372,7 @@ type Status struct {
 	Generation int64 // the generation of the credential that is presented
 	Record     *Record
 	Plane      string
-	Gate       int64    // version of the gate token that is presented; 0 means none
+	Gate       int64    // version of the gate token in use, or 0 if the machine has no gate token
 	Problem    string   // why the last write failed
 	Damaged    []string // files that cannot be read, and why
 	Revoked    bool

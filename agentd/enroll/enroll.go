@@ -17,8 +17,8 @@
 // was never used, the next approval may replace it (R6, R23). Once the credential is written, the next run
 // needs no approval. It only registers the service and waits for the first check.
 //
-// The package knows nothing about terminals, command lines and service registration. Request holds
-// the functions that inform a person.
+// The package knows nothing about terminals, command lines and service registration. It talks to the person
+// only through the callbacks in Request.
 package enroll
 
 import (
@@ -38,7 +38,7 @@ type Request struct {
 	Report       wire.EnrollReport
 	// Show shows the code and the URL to a person.
 	Show func(wire.EnrollAnswer)
-	// Notice reports what the process is waiting for, and temporary problems.
+	// Notice reports progress and temporary problems to the person.
 	Notice func(format string, args ...any)
 }
 
@@ -66,8 +66,8 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
 	WithHint("pass the gate token with --gate-token-file FILE; planed status shows the current version")
 
-// Document returns the credential in the form that credential.Store.Install accepts. `gate` is the
-// gate token that was used for the enrollment, or nil.
+// Document returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
+// that the enrollment presented, or nil.
 func (a Approved) Document(planeURL, rootsPEM string, gate *wire.CredentialGate) *wire.Credential {
 	return &wire.Credential{Schema: wire.SchemaCredential, Machine: a.Machine, Generation: a.Generation, Secret: a.Secret.Reveal(),
 		Plane: wire.CredentialPlane{URL: planeURL, RootsPEM: rootsPEM}, Gate: gate}

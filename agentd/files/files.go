@@ -6,11 +6,11 @@
 //     compared with the sender's checksum, and synced. The temporary file gets the old file's mode,
 //     owner and attributes, and is then renamed. A crash before the rename leaves the old file and
 //     a temporary file.
-//   - Two writers in this process cannot silently overwrite each other. The conditions of a write
-//     are checked again just before the rename, under a lock for the name. Only a write that
-//     another program makes at that moment can be lost.
-//   - Opening a file never blocks. Only regular files and directories are opened, after a check of
-//     their type and with O_NONBLOCK.
+//   - Two writers in this process cannot silently overwrite each other. The conditions of a write are checked
+//     again just before the rename, under a lock for the name. A write can be lost only if another program
+//     makes it between that check and the rename.
+//   - Opening a file never blocks. The package checks the file type first, opens only regular files and
+//     directories, and uses O_NONBLOCK.
 //   - The Unchanged method tells a reader whether the file changed while it was being read.
 //
 // If a Tree is an *os.Root, no path, symlink or race leads out of it. The package knows nothing
@@ -145,7 +145,7 @@ func (f *Files) resolve(p string) (string, error) {
 	return p, nil
 }
 
-// Stat describes the file at a path. If follow is true, it describes the target of a symlink.
+// Stat describes the file at a path. If `follow` is true, it describes the target of a symlink.
 func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
 	at, err := f.resolve(p)
 	if err != nil {
@@ -360,7 +360,7 @@ func etagMismatch(at string) error {
 	return wire.Refuse(wire.CodePrecondition, "%s does not match the given ETag", at)
 }
 
-// refusal converts a system error to one with a code. It returns nil if err is nil.
+// refusal converts a system error to a wire.Refusal. It returns nil if err is nil.
 func refusal(err error, at string) error {
 	if err == nil {
 		return nil

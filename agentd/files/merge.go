@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxJSON is the maximum size in bytes of each of the two documents in a merge.
+	// maxJSON is the size limit, in bytes, for both the received JSON document and the file that it is merged into.
 	maxJSON = 4 << 20
 	// mergeTries limits the attempts to merge into a file that other writers keep changing.
 	mergeTries = 10

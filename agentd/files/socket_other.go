@@ -7,8 +7,8 @@ import (
 )
 
 // Socket returns a path for connecting to the UNIX socket p. The path is valid until release() is called. In a
-// confined tree, Socket returns an error: a symlink could replace the socket before the caller connects, and
-// this system cannot prevent that by connecting through a file descriptor.
+// confined tree, Socket returns an error, because a symlink could replace the socket before the caller
+// connects. Linux avoids this race by connecting through a file descriptor, but this system cannot.
 func (f *Files) Socket(p string) (at string, release func(), err error) {
 	if at, err = f.resolve(p); err != nil {
 		return "", nil, err

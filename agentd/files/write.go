@@ -23,16 +23,16 @@ import (
 // Content is the new content of a file, with the conditions for writing it.
 type Content struct {
 	Path string
-	// Mode is octal. If it is empty, the file keeps its mode, and a new file gets the mode
-	// that the account's umask allows.
+	// Mode is octal. If it is empty, an existing file keeps its mode, and a new file gets the mode that the
+	// account's umask allows.
 	Mode       string
 	OnConflict string // one of the wire.Conflict constants; "" means replace
 	// Match is the ETag that the existing file must have. "*" means that a file must exist, and
 	// "" that there is no condition.
 	Match string
 	Body  io.Reader
-	// Sum is called after the end of Body. It returns the sender's SHA-256 in hexadecimal, or
-	// "" if there is none.
+	// Sum is called once Body has been read to the end. It returns the sender's SHA-256 in hexadecimal, or "" if
+	// there is none.
 	Sum func() string
 }
 

@@ -23,7 +23,7 @@ func thisHost() place.Host {
 	return place.Host{Digest: place.MachineDigest(machineID()), Name: name}
 }
 
-// survey describes the installations in the data directory's parent directory.
+// survey describes the installations found in the parent directory of `data`.
 func survey(data string) (place.Survey, error) {
 	parent := filepath.Dir(data)
 	computed := filepath.Join(parent, thisHost().Digest)
@@ -75,7 +75,7 @@ func Resolve(f place.Facts) (place.Dirs, error) {
 	return place.Resolve(f)
 }
 
-// Foreign reports whether the installation in `data` belongs to another host with the same home directory.
+// Foreign reports whether the installation in `data` belongs to another host that shares this home directory.
 func Foreign(data string) (bool, error) {
 	if !place.PerHost(data) || !exists(filepath.Join(data, place.InstallationFile)) {
 		return false, nil
@@ -84,7 +84,8 @@ func Foreign(data string) (bool, error) {
 	if err != nil || s.Runs(thisHost()) != data {
 		return err == nil, err
 	}
-	// The lock may be left over from this host under a former name. The error makes the service try again.
+	// This host may have taken the lock itself, before it was renamed. Return an error, so that the service
+	// manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the host %s has the same machine ID and has locked %s", rival, data)
 	}

@@ -37,8 +37,7 @@ func Local(a account.Account, getenv func(string) string) place.Facts {
 // ioregTimeout is long, because a timeout is fatal: place.Resolve needs the UUID that ioreg prints.
 const ioregTimeout = 30 * time.Second
 
-// machineID returns the operating system's machine ID for place.Facts. It determines the ID only
-// once.
+// machineID returns the operating system's machine ID for place.Facts. The result is cached.
 var machineID = sync.OnceValue(func() string {
 	if runtime.GOOS == "darwin" {
 		ctx, cancel := context.WithTimeout(context.Background(), ioregTimeout)
@@ -125,9 +124,8 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 	return &r, nil
 }
 
-// Prepare creates the runtime directory if it does not exist. It refuses a
-// directory that CheckPrivate refuses, and a path that is too long for the sockets
-// in it.
+// Prepare creates the runtime directory if it does not exist. It fails if the directory is not private (see
+// CheckPrivate), or if its path leaves no room for the socket names.
 func Prepare(run string) error {
 	if len(run) > place.MaxRuntimeDir {
 		return fmt.Errorf("the path of the runtime directory %s has %d bytes; the limit is %d", run, len(run), place.MaxRuntimeDir)

@@ -56,7 +56,7 @@ func (l Latch) write(path string) error {
 
 // Clear turns the latch off.
 func (l Latch) Clear() error {
-	for _, path := range []string{l.temporary, l.lasting} { // in this order, which Persist relies on
+	for _, path := range []string{l.temporary, l.lasting} { // Persist relies on this order
 		if err := durable.Remove(path); err != nil && exists(path) {
 			return fmt.Errorf("cannot record that the agent is no longer %s: %w; log in with ssh, and make the directory writable first", l.word, err)
 		}

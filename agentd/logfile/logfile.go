@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/wire/logtext"
 )
 
-// Limit is the size in bytes at which the log file is rotated. With the older file, the log takes up to twice
-// this size.
+// Limit is the size in bytes at which the log file is rotated. Together with the rotated file, the log takes up
+// to twice this size.
 const Limit = 1 << 20
 
 // File is an io.Writer for whole lines. It is safe for concurrent use.

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// maxQueued is the maximum number of log lines that wait for a slow disk.
+// maxQueued is the maximum number of log lines that can be queued while the disk is slow.
 const maxQueued = 1024
 
 // Queue is an io.Writer for whole lines. Write never waits, so a disk that hangs cannot block the

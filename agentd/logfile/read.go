@@ -39,8 +39,8 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 	return err
 }
 
-// position holds the file that Print is reading. It stays open, because agentd may rotate the log before Print
-// reaches the end.
+// position holds the file that Print is reading. The file stays open, because agentd may rotate the log before
+// Print reaches the end.
 type position struct{ f *os.File }
 
 // advance copies the rest of the open file to w. If path names another file now, advance continues

@@ -12,15 +12,15 @@ import (
 )
 
 // Groups detects when the account's groups differ from those of this process. A running process keeps its
-// groups even after the account is removed from one. Groups is safe for concurrent use.
+// groups even after the account has left them. Groups is safe for concurrent use.
 type Groups struct {
 	Account string
 	// Inherited means that this process got its groups from a long-running service manager, so they may be
 	// outdated from the start. Otherwise, a difference at startup is assumed to be intentional, as with
 	// SupplementaryGroups= or in a container.
 	Inherited bool
-	// AtStart holds the groups that the account had when this process began. If it is nil, the first comparison
-	// sets it. It must be passed on when agentd restarts with exec.
+	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
+	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
 
 	mu      sync.Mutex   // held during a comparison
@@ -33,7 +33,7 @@ type GroupChange struct{ Lost, Gained []int }
 
 // groupFileTime returns a number that changes when an account's groups change in the local files.
 func groupFileTime() (sum int64) {
-	for _, file := range []string{"/etc/group", "/etc/passwd"} { // the second file has the primary group
+	for _, file := range []string{"/etc/group", "/etc/passwd"} { // /etc/passwd holds the primary group
 		if st, err := os.Stat(file); err == nil {
 			sum += st.ModTime().UnixNano()
 		}

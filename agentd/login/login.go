@@ -1,13 +1,13 @@
 // Package login gives sessions the environment variables, umask and limits of an SSH login.
 //
-// agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH
-// connection is a real login. fleet runs `agentd login` once on each connection. That process reads
-// its own state (Read) and exchanges it for a token. Work that is requested with this token starts
-// with that state. Two persons who share an account therefore never get each other's variables.
+// agentd is a service, so PAM and the login shell have not prepared its process. A person's SSH connection is a
+// real login. fleet runs `agentd login` once on each connection. That command captures its own variables, umask
+// and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
+// Two people who share an account therefore never get each other's variables.
 //
 // Orders have no SSH connection. They use the login state that `fleet install` stored (see Keep).
 //
-// The package does not know HTTP or how sessions start.
+// The package knows nothing about HTTP or how sessions start.
 package login
 
 import (
@@ -36,9 +36,9 @@ var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
 
-// Initial returns the environment with which a process started. A shell does not pass on all of it:
-// dash drops the exported functions of bash. If the system cannot tell, Initial returns the environment
-// of this process.
+// Initial returns the environment that the process `pid` started with. It can include variables that a shell
+// does not pass on; for example, dash drops functions exported by bash. If that environment cannot be read,
+// Initial returns os.Environ().
 func Initial(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil || len(b) == 0 {

@@ -21,8 +21,8 @@ type Opener interface {
 	Open(sealed []byte) (text, signature []byte, err error)
 }
 
-// Admit decrypts and verifies an order, which the plane sent under the given ID. Its errors are
-// NotStarted errors.
+// Admit decrypts and verifies an order. `id` is the ID under which the plane sent it. Its errors are NotStarted
+// errors.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
 	text, signature, err := g.Key.Open(sealed)
 	if err != nil {

@@ -16,11 +16,12 @@ type busy struct {
 	have   []string        // the IDs of these orders, for wire.OrderClaim.Have
 	lanes  map[string]bool // the lanes of these orders (see wire.OrderSubmission)
 	alone  bool            // one of these orders must run alone
-	// "unreported" is true if an order failed to start and the plane has not been told yet.
+	// `unreported` is true if an order failed to start and the plane has not been told yet.
 	unreported bool
 }
 
-// busy reads everything under one lock, because an order can leave r.starting at any moment.
+// busy returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
+// r.starting at any moment.
 func (r *Runner) busy() busy {
 	b := busy{lanes: map[string]bool{}}
 	machine := r.Gate.Machine()
@@ -65,8 +66,8 @@ func (r *Runner) mayClaim() bool {
 func (r *Runner) claim(ctx context.Context, p Plane) error {
 	b := r.busy()
 	if b.unreported {
-		// A start has failed since the last report. The plane would hand that order out again, and then
-		// ignore the report about the earlier claim.
+		// An order has failed to start, and the plane has not been told yet. If the machine claimed now, the plane
+		// would hand that order out again and then ignore the failure report as outdated.
 		return nil
 	}
 	r.announced.Store(false) // reset it before the request, so that an announcement during the request is not lost

@@ -1,5 +1,4 @@
-// Package order claims the orders of this machine from the plane, runs them as sessions, and reports
-// how they ended.
+// Package order claims this machine's orders from the plane, runs them as sessions, and reports how they ended.
 //
 // # Invariants
 //
@@ -16,8 +15,8 @@
 //
 //   - Before the write: the journal does not know the order, and nothing runs. The plane hands the
 //     order out again, because the machine does not list it in its next claim.
-//   - Between the write and the creation of the session: the journal names a session that does not exist.
-//     The order ends as interrupted. It does not start again, although nothing has run.
+//   - Between the write and the creation of the session: the journal names a session that does not exist. The
+//     order ends as interrupted. It is not retried, even though its command never ran.
 //   - After the session was created: the session continues without agentd. The next agentd finds it
 //     by its ID.
 //
@@ -52,5 +51,5 @@
 // If the machine's disk is copied, the copy has the same journal. A hostile plane can then hand out one
 // order to both machines, and both run it.
 //
-// The package must not know HTTP or how sessions are created.
+// The package must know nothing about HTTP or how sessions are created.
 package order

@@ -135,8 +135,8 @@ func Open(f File) (_ *Journal, created bool, err error) {
 
 var errDamaged = errors.New("the journal of orders is damaged")
 
-// read fills the journal from the content of the file. Its errors do not quote the content, because that
-// contains the private key.
+// read fills the journal from the content of the file. Its errors do not quote the content, which includes the
+// private key.
 func (j *Journal) read(b []byte) error {
 	var d document
 	if json.Unmarshal(b, &d) != nil {
@@ -158,12 +158,12 @@ func (j *Journal) read(b []byte) error {
 func (j *Journal) encode() []byte {
 	b, err := json.Marshal(document{journalSchema, j.key.Reveal(), j.recipient, wire.Time{Time: j.floor}, j.orders})
 	if err != nil {
-		panic(err) // cannot happen: the document contains only texts, numbers and times
+		panic(err) // cannot happen: the document contains only strings, numbers and times
 	}
 	return append(b, '\n')
 }
 
-// Recipient returns the public key with which orders for this machine are encrypted.
+// Recipient returns the public key for encrypting orders to this machine.
 func (j *Journal) Recipient() string { return j.recipient }
 
 // Open implements Opener.
@@ -228,8 +228,8 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 	return nil
 }
 
-// Start records that the order is about to start as a session. It returns the errors of Check, or the
-// error of the write. If it returns an error, the caller must not create the session.
+// Start records that the order is about to start as a session. It fails if Check rejects the order or the
+// journal cannot be written. After an error, the caller must not create the session.
 func (j *Journal) Start(o *wire.Order, lane, session string, now time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -251,8 +251,8 @@ func (j *Journal) Abandon(n Name) error {
 	return j.change(func() { delete(j.orders, n) })
 }
 
-// End records how an order ended. If the write fails, Save repeats it. If agentd exits before that, the
-// next agentd reads the result from the session's files again.
+// End records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
+// the next agentd reads the result from the session's files again.
 func (j *Journal) End(n Name, state string, exit *int) error {
 	return j.change(func() {
 		if e, ok := j.orders[n]; ok && e.State == wire.OrderRunning {

@@ -25,8 +25,8 @@ const (
 	// lostAfter is how long a newly started agentd waits before it treats a missing session as lost. If the
 	// previous agentd crashed while creating the session, the session may still appear.
 	lostAfter = 15 * time.Second
-	// The plane chooses when the machine claims orders again, within these limits. maxAskAfter also
-	// limits the time between two renewals of a claim.
+	// The plane tells the machine when to ask for orders again, and the machine clamps that delay to this range.
+	// maxAskAfter is also the longest time between two renewals of a claim.
 	minAskAfter = time.Minute
 	maxAskAfter = time.Hour
 	never       = math.MaxInt64
@@ -67,9 +67,8 @@ var ErrUnclear = errors.New("cannot tell whether the session exists")
 
 // Runner claims orders, starts them and reports how they ended.
 //
-// After a failed request, it sends nothing until the plane has accepted the machine's next check. After
-// an outage of the plane, the checks of many machines are spread over time. The requests about orders
-// follow the checks, so they are spread too (R19).
+// After a failed request, it sends nothing until the plane has accepted the machine's next check. Machines
+// spread out their checks after a plane outage, so this rule spreads out their order requests too (R19).
 type Runner struct {
 	Journal  *Journal
 	Gate     *Gate
@@ -87,13 +86,13 @@ type Runner struct {
 	began  time.Time
 	spawn  func(func()) // runs a function in the background
 
-	// Checked sets these two fields. They are not guarded by mu, because mu is held during writes to the
-	// journal, and Checked must not wait for the disk.
+	// The Checked method sets these two fields. They are not guarded by mu, because mu is held during writes to
+	// the journal, and Checked must not wait for the disk.
 	reached   atomic.Bool // the plane has accepted a check since the last failed request
 	announced atomic.Bool // the plane may have an order for this machine
 
 	mu       sync.Mutex
-	askAt    time.Time          // when to ask for orders without an announcement; the zero value means now
+	askAt    time.Time          // when to ask for orders even if the plane has announced none; zero means now
 	starting map[Name]start     // claimed orders that are not in the journal yet
 	answers  []answer           // reports about orders that did not start
 	renewAt  map[Name]time.Time // when to renew the claims of running orders
@@ -209,8 +208,8 @@ func (r *Runner) warn(what string, err error) {
 
 var errTooMany = fmt.Errorf("the plane sent %d orders in a row that could not be started", maxClaims)
 
-// exchange reports what has changed, and claims orders until there is none that can start. Reports come
-// first, because the plane hands out an order again unless it has heard what happened to that order.
+// exchange reports what has changed, and claims orders until no more can start. Reports come first, because the
+// plane hands out an order again unless it has heard what happened to that order.
 func (r *Runner) exchange(ctx context.Context, p Plane) error {
 	for range maxClaims {
 		if err := r.report(ctx, p); err != nil {

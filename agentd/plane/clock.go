@@ -13,8 +13,8 @@ import (
 // certificate has expired or is not valid yet. This error says nothing about the machine's credential (R22,
 // R27).
 type ClockError struct {
-	// Off is the minimum error of this machine's clock: the time between now and the certificate's
-	// period of validity. It is positive if the clock is ahead.
+	// Off is a lower bound on this machine's clock error: how far the current time lies outside the certificate's
+	// validity period. It is positive if the clock is ahead.
 	Off                 time.Duration
 	NotBefore, NotAfter time.Time
 }
@@ -40,10 +40,9 @@ func words(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// clockError returns an error if the clock is the only reason why a verification failed: the
-// certificate is for the plane's host name and its chain leads to the plane's roots, but it is not
-// valid now. In all other cases it returns nil, for example for the expired certificate of a
-// captive portal.
+// clockError returns an error if the clock is the only reason why a verification failed: the certificate is for
+// the plane's host name and its chain leads to the plane's roots, but it is not valid now. Otherwise, as with a
+// captive portal's expired certificate, clockError returns nil.
 func (c *Client) clockError(err error, now time.Time) *ClockError {
 	var failed *tls.CertificateVerificationError
 	if !errors.As(err, &failed) || len(failed.UnverifiedCertificates) == 0 {

@@ -14,7 +14,7 @@ import (
 // order and the connection may be slow.
 const claimTimeout = 5 * time.Minute
 
-// Orders sends a machine's requests about its orders. Each request presents Credential.
+// Orders sends a machine's requests about its orders. Each request authenticates with the Credential field.
 type Orders struct {
 	*Client
 	Credential credential.Credential

@@ -2,8 +2,8 @@
 // each with deadlines for connecting, writing and reading the answer (R17). The client trusts only
 // the roots that it was given, follows no redirects and limits the size of an answer.
 //
-// The client maps error answers to refusal codes (R22). An answer whose HTTP status and content do not
-// match one of these codes says nothing about the credential, because it can come from a captive portal.
+// The client maps error answers to refusal codes (R22). An answer whose HTTP status and content do not match
+// one of these codes says nothing about the credential, because it may come from a captive portal.
 //
 // The package knows nothing about files and schedules, and does not react to refusals.
 package plane
@@ -49,8 +49,8 @@ type Client struct {
 	gate  string
 	roots *x509.CertPool // nil means the system's roots
 	http  *http.Client
-	// source returns the certificate to present at the next handshake. It is nil if the client uses
-	// a bearer token. `shown` is the certificate that was presented last.
+	// `source` returns the certificate to present at the next handshake. The field is nil if the client uses a
+	// bearer token. `shown` is the certificate that was presented last.
 	source func() *tls.Certificate
 	shown  atomic.Pointer[tls.Certificate]
 }
@@ -156,8 +156,8 @@ type Refusal struct {
 	Machine    string // the ID of the deleted machine, if Code is CodeRevoked
 	RetryAfter time.Duration
 	Message    string
-	// Want is set if the request named a version of a material that the plane does not distribute.
-	// It contains the version that the plane does distribute, for each kind of material.
+	// Want is set if the requested version of a material is not available. It maps each kind of material to the
+	// version that the plane currently distributes.
 	Want      map[string]int64
 	none      bool // the requested material version or order does not exist on the plane
 	malformed bool // the plane cannot read the request
@@ -185,8 +185,8 @@ func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wir
 	return &answer, nil
 }
 
-// checkAnswer returns an error if the answer is for another machine. It clears each malformed
-// interval and a malformed a.Mark, because the machine can work without them.
+// checkAnswer returns an error if the answer is for another machine. If an interval or a.Mark is malformed, it
+// just clears that field, because the machine can work without it.
 func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
 		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
@@ -297,8 +297,8 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	if c.gate != "" {
 		req.Header.Set(wire.HeaderGate, c.gate)
 	}
-	// Every request can be repeated safely. This header tells net/http that it is allowed to retry the
-	// request if a reused connection turns out to be closed. net/http does not send the header.
+	// Every request can be repeated safely. This map entry lets net/http retry the request if a reused connection
+	// turns out to be closed. Because the value is nil, no header is sent.
 	req.Header["X-Idempotency-Key"] = nil
 	client, limit := *c.http, wire.MaxAnswer
 	switch route, _, _ := strings.Cut(path, "?"); route {
@@ -359,8 +359,8 @@ func refusal(status int, header http.Header, body []byte) *Refusal {
 	return r
 }
 
-// networkError describes a network failure and names the plane. The error texts of net/http contain
-// the request and an IP address instead.
+// networkError describes a network failure in terms of the plane's host name. It replaces net/http's error
+// text, which would show the request and an IP address.
 type networkError struct {
 	text  string
 	cause error

@@ -36,9 +36,8 @@ const (
 	// firstRetry is the delay before the next run once a probe has found a blocker. The delay doubles after
 	// each run until it reaches Every.
 	firstRetry = 15 * time.Second
-	// numbersFor is how long scheduled runs keep the old findings if the new ones differ only in
-	// numbers, such as free bytes. Otherwise, an idle machine with a warning would send a changed check
-	// body after every run.
+	// numbersFor is how long scheduled probe runs ignore findings in which only a number, such as the free bytes,
+	// has changed. Otherwise, an idle machine with a warning would send a different check body after every run.
 	numbersFor = 30 * time.Minute
 	deadline   = time.Minute
 	maxOutput  = 1 << 20
@@ -60,14 +59,14 @@ type Keeper struct {
 	ask       chan chan struct{}
 	soon      chan struct{}
 	looking   sync.Mutex
-	numbersAt time.Time // when byProbe was last replaced; only the goroutine of Run uses it
+	numbersAt time.Time // when byProbe was last replaced; used only by Run's goroutine
 
 	mu       sync.Mutex
 	probed   bool // every probe has returned a result at least once
 	told     bool // Changed has been called since the probes first ran
 	byProbe  map[string][]wire.Blocker
 	own      []wire.Blocker
-	ownCodes []string // codes of all blockers that agentd itself detected since its start; used until the probes have run
+	ownCodes []string // every blocker code that Own has returned; used only until the probes have run
 	failure  string
 	blockers []wire.Blocker
 }
@@ -113,8 +112,8 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 	}
 }
 
-// blocked reports whether only another run of the probes can make the machine ready. The blockers
-// that agentd itself detects need no probes.
+// blocked reports whether a probe has found a blocking problem or has not returned a result yet. It ignores the
+// blockers that agentd itself detects, because they clear without a probe run.
 func (k *Keeper) blocked() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -218,8 +217,8 @@ func (k *Keeper) takeOwn() {
 	}
 }
 
-// settle combines all blockers, and calls Changed if they changed. A blocker that remains keeps its
-// start time.
+// settle combines all blockers, and calls Changed if they changed. A blocker that was already present keeps its
+// Since time.
 func (k *Keeper) settle() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
@@ -230,8 +229,7 @@ func (k *Keeper) settle() {
 	blockers := append([]wire.Blocker{}, k.own...)
 	for _, found := range k.byProbe {
 		for _, b := range found {
-			// If agentd and a probe report the same code, agentd's own blocker is used. The probe's
-			// blocker is older, because it is from the last run of the probes.
+			// If agentd and a probe report the same code, prefer agentd's blocker, which is more recent.
 			if !slices.ContainsFunc(k.own, func(own wire.Blocker) bool { return own.Code == b.Code }) {
 				blockers = append(blockers, b)
 			}

@@ -3,11 +3,11 @@
 //
 // It guarantees:
 //   - A listener is on a loopback address, or it is a UNIX socket that only the account and root can use.
-//   - A listener exists only while its client is connected and sends heartbeats. A client that connects
-//     again replaces its own listener, because the old connection can be lost without notice.
+//   - A listener exists only while its client is connected and sends heartbeats. A client that reconnects
+//     replaces its own listener, because its old connection may have died unnoticed.
 //   - An existing socket file is replaced only if nothing listens on it, for example after agentd was killed.
 //
-// The package does not know HTTP, or where the client passes the connections.
+// The package knows nothing about HTTP or about where the client forwards the connections.
 package reverse
 
 import (
@@ -28,9 +28,11 @@ import (
 
 const (
 	maxListeners = 64
-	// maxWaiting limits the connections that wait for the client, per listener. The kernel queues the rest.
+	// maxWaiting limits how many accepted connections can wait for the client on one listener. The kernel queues
+	// the rest.
 	maxWaiting = 64
-	// takeTimeout is how long a connection and the client wait for each other.
+	// takeTimeout is how long an incoming connection waits for the client to take it, and also how long Take
+	// waits for a connection.
 	takeTimeout = 30 * time.Second
 	// maxSocketPath is the longest path of a UNIX socket that all systems accept, in bytes.
 	maxSocketPath = 103
@@ -48,8 +50,8 @@ type Listener struct {
 	waiting chan net.Conn
 }
 
-// Open listens at a loopback address with a port, or at an absolute path. The caller must call leave()
-// when the client has gone. Errors are of the type *wire.Refusal.
+// Open listens on `address`, which is either a loopback host:port or the absolute path of a UNIX socket. The
+// caller must call leave() when the client disconnects. All errors are of type *wire.Refusal.
 func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +117,7 @@ func refusal(address string, err error) error {
 	return wire.Refuse(code, "cannot listen on %.200s on the machine: %v", address, err)
 }
 
-// Address returns the path of the socket, or the address with the chosen port.
+// Address returns the listener's socket path, or its host and actual port.
 func (l *Listener) Address() string { return l.socket.Addr().String() }
 
 // Serve speaks wire.UpgradeReverse with the client. It returns when the context ends, the client has gone
@@ -154,7 +156,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 	}
 }
 
-// offer announces a connection, and reports whether the client has taken it.
+// offer tells the client about an incoming connection, and reports whether the client took it.
 func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
 	if unix, ok := conn.(*net.UnixConn); ok && !socket.OwnPeer(unix) {
 		return false

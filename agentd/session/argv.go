@@ -7,13 +7,13 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Limits of the JSON of arguments, in bytes.
+// Size limits for JSON-encoded command arguments, in bytes.
 const (
 	maxShownArgv  = 8 << 10 // for one session
 	maxListedArgv = 3 << 20 // for a list, because a client reads at most 4 MiB
 )
 
-// shortenList cuts long commands further if the list has very many sessions.
+// shortenList truncates long commands further if they could otherwise exceed maxListedArgv in total.
 func shortenList(list []wire.Session) {
 	if len(list)*maxShownArgv <= maxListedArgv {
 		return
@@ -25,12 +25,13 @@ func shortenList(list []wire.Session) {
 	}
 }
 
-// shownArgv returns as much of a command as fits into room, and whether the end is missing.
+// shownArgv truncates argv so that its JSON encoding fits into `room` bytes. `cut` reports whether anything was
+// removed.
 func shownArgv(argv []string, room int) (shown []string, cut bool) {
 	for _, arg := range argv {
-		b, _ := json.Marshal(arg[:min(len(arg), room)]) // a string always has a JSON form
+		b, _ := json.Marshal(arg[:min(len(arg), room)]) // cannot fail for a string
 		if len(b) >= room {
-			// JSON needs at most six bytes for one byte.
+			// JSON escaping expands one byte to at most six.
 			return append(shown, strings.ToValidUTF8(arg[:min(len(arg), room/6)], "")), true
 		}
 		room -= len(b) + len(",")

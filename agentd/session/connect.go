@@ -63,9 +63,9 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ask sends one request to a session host and returns its answer. If the session host closes the
-// connection without an answer, it is about to exit. ask then tries once more. During this second
-// attempt, dial waits until the session host is gone.
+// ask sends one request to a session host and returns its answer. If the session host closes the connection
+// without an answer, it is about to exit. In that case, ask() retries once, which makes dial() wait until the
+// session host is gone.
 func (m *Manager) ask(ctx context.Context, r *record, t frame.Type, payload []byte) (frame.Type, []byte, error) {
 	got, p, err := m.askOnce(ctx, r, t, payload)
 	if hungUp(err) {
@@ -138,10 +138,10 @@ type HostConn struct {
 	acceptsHandover bool // the session host supports frame.Take
 }
 
-// HandOver passes a client's connection to the session host, with the bytes that were
-// already read from it. The session host confirms this before it serves the client. After an
-// error, the caller can therefore try again without creating a second client. After success,
-// the caller only has to close its copy of the connection.
+// HandOver passes a client's connection to the session host, along with the bytes already read from that
+// connection. The session host confirms the handover before it serves the client. After an error, the caller
+// can therefore try again without creating a second client. After success, the caller only has to close its
+// copy of the connection.
 //
 // HandOver returns false without an error if the session host is too old, or if the
 // connection cannot be passed on. The caller must then relay the client's bytes.

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// failure describes a failed start.
+// failure describes a failed attempt to start a session.
 type failure struct {
 	why string
 	at  time.Time
@@ -97,7 +97,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if m.inReserve(cfg.Dir) {
 		cfg.Limit = min(cfg.Limit, reserveLimit)
 	}
-	// If the client disconnects, the start continues. The client can ask for the same ID again, and an
+	// Keep starting the session even if the client disconnects. The client can retry with the same ID, and an
 	// aborted start would mark this machine as unusable.
 	if err := m.spawn(context.WithoutCancel(ctx), cfg); err != nil {
 		if !m.removeFailed(cfg.Dir) {
@@ -131,7 +131,7 @@ func (m *Manager) reserve(id string) (others map[string]bool, free bool) {
 	return others, true
 }
 
-// joinOther waits for another request that creates the same session.
+// joinOther waits for another request that is creating the same session.
 func (m *Manager) joinOther(ctx context.Context, id string) (string, error) {
 	there, err := m.exists(ctx, id)
 	if err == nil && !there {
@@ -184,7 +184,7 @@ func (m *Manager) waitStarted(ctx context.Context, id string) error {
 	return nil
 }
 
-// spawn gives the session to a session host and waits until it has started.
+// spawn gives the session to a session host and waits until the session has started.
 func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -194,8 +194,8 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	}
 	if h := m.spares.take(); h != nil {
 		err := m.startOn(ctx, h, b)
-		// An idle session host can exit just before it gets the session. If no lock file exists, it
-		// has not started anything, so a new session host can take the session.
+		// An idle session host can exit just before it gets the session. If no lock file exists, that host has not
+		// started anything, so a new session host can take the session.
 		if _, locked := os.Lstat(filepath.Join(cfg.Dir, shim.LockFile)); err == nil || ctx.Err() != nil || !errors.Is(locked, fs.ErrNotExist) {
 			return err
 		}

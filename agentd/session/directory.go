@@ -14,10 +14,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// People need a session to repair a disk that is full or read-only. If a session's directory cannot
-// be created in the data directory, it is created in the "reserve", a subdirectory of the runtime
-// directory. A session never moves. The reserve is usually in memory, so its sessions keep less
-// output.
+// People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
+// in the data directory, it is created in the "reserve", a subdirectory of the runtime directory. A session
+// stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
 	reserveLimit = 4 << 20  // the maximum output that one session keeps in the reserve, in bytes
 	reserveBytes = 16 << 20 // the maximum total size of the ended sessions in the reserve
@@ -96,8 +95,8 @@ func (m *Manager) makeDir(id string, record []byte) (string, error) {
 	return dir, nil
 }
 
-// nearlyFull reports whether a file system lacks the room for a session. A file system without a
-// limit reports zero total blocks or inodes.
+// nearlyFull reports whether a file system has too little space for a session. A file system without a limit
+// reports zero total blocks or inodes.
 func nearlyFull(dir string) bool {
 	var st unix.Statfs_t
 	return unix.Statfs(dir, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes)

@@ -70,9 +70,9 @@ func (h *sessionHost) waitIdle() bool {
 func (h *sessionHost) close() error { return errors.Join(h.in.Close(), h.ready.Close()) }
 
 // Commands often come in bursts, and a short command spends most of its time on process startup. After a
-// session has ended, agentd therefore keeps its session host for the next session. It keeps at most
-// maxSpares idle session hosts. They exit once no session has started or ended for the duration spareFor.
-// If no session host is idle, Prepare starts one in advance.
+// session has ended, agentd therefore keeps its session host for the next session. It keeps at most maxSpares
+// idle session hosts. These exit when spareFor has passed since a session last started or ended. If no session
+// host is idle, Prepare starts one in advance.
 const (
 	spareFor  = time.Minute
 	maxSpares = 4
@@ -103,8 +103,8 @@ func (s *spares) take() *sessionHost {
 	return h
 }
 
-// Prepare starts a session host in the background, if none is idle, for a session that is
-// likely to be requested soon.
+// Prepare starts a session host in the background, unless one is already idle. Call it when a session is likely
+// to be requested soon.
 func (m *Manager) Prepare() {
 	s := &m.spares
 	s.mu.Lock()
@@ -129,8 +129,8 @@ func (m *Manager) Prepare() {
 	})
 }
 
-// track waits in the background until the session of h has ended. Then it calls ended() and keeps h
-// for the next session.
+// track waits in the background until h's session has ended. Then it calls ended() and keeps h for the next
+// session.
 func (s *spares) track(h *sessionHost, ended func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// maxQueries is how many session hosts List asks at the same time.
+// maxQueries is how many session hosts List queries concurrently.
 const maxQueries = 16
 
-// exited is the description of a session that has ended. It stays valid as long as the session's exit
-// file is the same, because the session host writes that file last and only once.
+// exited is the cached description of an ended session. It is valid as long as the session's exit file is
+// unchanged, because the session host writes that file last and only once.
 type exited struct {
 	session wire.Session
 	written time.Time // the modification time of the exit file

@@ -2,8 +2,8 @@
 // session, finds the running session hosts again after agentd restarts, and reports how the other
 // sessions ended.
 //
-// The state of a session is in its directory: the files record, lock and exit, and the spool.
-// agentd keeps nothing in memory that would be lost when it exits (R34).
+// The state of a session is in its directory: the files `record`, `lock` and `exit`, and the spool. agentd
+// keeps no session state only in memory, so nothing is lost when it exits (R34).
 //
 // A session host is in one of three states. It is alive if its lock is held, and gone if the lock is free.
 // Any other error means "cannot tell". agentd reuses or deletes a session's files only if the session host
@@ -68,7 +68,7 @@ type Manager struct {
 
 	mu         sync.Mutex
 	starting   map[string]bool
-	failed     atomic.Pointer[failure] // set if the last start failed
+	failed     atomic.Pointer[failure] // set if the most recent session failed to start
 	shimSeen   shimCheck
 	spares     spares
 	maybeAlive map[string]struct{} // the IDs of the sessions that may still be running
@@ -104,7 +104,7 @@ type record struct {
 	Alone           bool      `json:"alone,omitempty"` // see Order.Alone
 }
 
-// These errors are wrapped by the errors of Manager's methods. The API maps them to codes.
+// Manager's methods return these errors, possibly wrapped. The API maps them to error codes.
 var (
 	ErrNotFound  = errors.New("no such session")
 	ErrUnclear   = errors.New("cannot tell whether the session host is alive")

@@ -42,8 +42,8 @@ func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o
 	return err
 }
 
-// enterAlone returns an AloneError if the new session `id` cannot start because it, or another one, must
-// run alone. The caller has already added the new session to m.starting.
+// enterAlone returns an AloneError if the new session `id` cannot start because either it or a running session
+// must run alone. The caller has already added the new session to m.starting.
 func (m *Manager) enterAlone(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 )
 
-// Ended sessions are allowed to use 1/keepShare of the space that would be free without them.
+// Ended sessions may use at most 1/keepShare of the disk space that would be free if they were all deleted.
 const keepShare = 4
 
 // Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met. The
@@ -129,14 +129,13 @@ func usage(dir string) (n int64) {
 	return n
 }
 
-// sweepGap is the minimum time between two sweeps, because a sweep reads every session. If less than
-// lowSpace is free, the minimum is urgentGap, because a command may be waiting for the space that old
-// output uses.
+// sweepGap is the minimum time between two sweeps, because a sweep reads every session. When free space is
+// below lowSpace, urgentGap applies instead, because a command may be blocked until old output is deleted.
 const (
 	sweepGap  = 10 * time.Second
 	urgentGap = time.Second
 	lowSpace  = 1 << 30 // free space in bytes
-	// minFree is the free space below which Create first deletes old sessions, in bytes.
+	// If fewer than minFree bytes are free, Create deletes old sessions before it starts a new one.
 	minFree = 64 << 20
 )
 

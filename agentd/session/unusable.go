@@ -26,8 +26,8 @@ type shimCheck struct {
 }
 
 // failureExpiry is how long a failed start marks the machine as unusable. After that, agentd reports the
-// machine as usable again, because the cause, such as a lack of memory, may be gone. agentd could not
-// detect this otherwise, because a blocked machine gets no work.
+// machine as usable again, because the cause, such as a lack of memory, may be gone. Without the expiry, the
+// blocker would never clear, because a blocked machine gets no new work.
 const failureExpiry = 2 * time.Minute
 
 // Unusable returns the blocker session_unusable if this machine cannot start a session, and

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// slotSize is the room for one full record of output and the header of its frame.
+// slotSize is the size of one batch slot: a frame header plus a full record of output.
 const slotSize = frame.DataRoom + spool.MaxRecord
 
 // batch is a buffer for output that is read with one system call. It consists of slots, one directly

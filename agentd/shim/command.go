@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// After the command has ended, processes that it started can still hold its output open. The session host
-// reads their output until they have been silent for idleAfterExit, but no longer than maxAfterExit.
+// After the command has ended, processes that it started can still hold its output open. The session host reads
+// their output until nothing has arrived for idleAfterExit, or until maxAfterExit has passed.
 const (
 	idleAfterExit = time.Second
 	maxAfterExit  = 10 * time.Second
@@ -61,7 +61,7 @@ func start(c *Config) (*command, error) {
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	} else if !st.IsDir() {
 		return nil, fmt.Errorf("cannot use working directory: %s is not a directory", c.Cwd)
-	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // otherwise, the error would name the program
+	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // exec would blame a permission error on the program
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
 	cmd := &exec.Cmd{Path: path, Args: c.Argv, Env: c.Env, Dir: c.Cwd}

@@ -44,8 +44,8 @@ type Config struct {
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
 }
 
-// byteStrings is a list of strings that are not always valid UTF-8. JSON strings hold only UTF-8,
-// and can need six characters for one byte, so the strings are encoded in base64.
+// byteStrings is a list of strings that are not always valid UTF-8. They are encoded in base64, because JSON
+// strings must be UTF-8 and escaping can make them six times longer.
 type byteStrings []string
 
 func (w byteStrings) MarshalJSON() ([]byte, error) {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// maxClients limits the attached clients. maxConns also counts connections that are not
-	// attached. The difference lets people query and end a session that has too many clients.
+	// maxClients limits the attached clients, and maxConns limits all connections. maxConns is higher so that
+	// people can still query or end a session that has reached maxClients.
 	maxClients   = 64
 	maxConns     = 2 * maxClients
 	helloTimeout = 10 * time.Second
@@ -129,8 +129,8 @@ func (c *conn) refuse(code string, err error) {
 var errTooManyClients = fmt.Errorf("too many clients on this session (limit %d)", maxClients)
 
 // attach registers c as the connection of the client a.Client, and closes the previous connection of this
-// client. That connection may have died unnoticed, and would then hold up the output until it timed out.
-// The client receives the output starting at the offset `from`.
+// client. The old connection may have died unnoticed, and would then hold up the output until it timed out. The
+// client receives the output starting at the offset `from`.
 func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	s := c.s
 	s.mu.Lock()
@@ -256,11 +256,11 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// starter is the client that must not miss any output (R34). This is the first client that attaches. After
-// it disconnects, the spool keeps its unacknowledged output until reconnectWindow has passed, even if other
-// clients have acknowledged more. If another client attaches at or after the starter's offset in the
-// meantime, that client becomes the starter. A client that will not return acknowledges the largest
-// possible offset before it disconnects.
+// starter is the client that must not miss any output (R34). This is the first client that attaches. If the
+// starter disconnects, the spool keeps the output that the starter has not acknowledged until reconnectWindow
+// has passed, even if other clients have acknowledged more. If another client attaches at or after the
+// starter's offset in the meantime, that client becomes the starter. A client that will not return acknowledges
+// the largest possible offset before it disconnects.
 type starter struct {
 	known bool
 	name  string
@@ -294,7 +294,7 @@ func (s *session) forgetStarter() {
 	s.ack()
 }
 
-// ack tells the spool which output no client needs any more.
+// ack tells the spool how much output all clients have acknowledged.
 func (s *session) ack() {
 	s.mu.Lock()
 	least := int64(-1)

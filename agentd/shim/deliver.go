@@ -17,10 +17,10 @@ import (
 // outbox.next is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
-// deliverTimeout is how long the command may be held up while clients accept one record of output. All
-// clients share this timeout. Clients that keep up therefore get all output from memory. If a client
-// exceeds the limit, the command stops waiting for that client until lagPause has passed. Slow connections
-// therefore barely delay the command.
+// deliverTimeout is how long the command may be held up while clients accept one record of output. All clients
+// share this timeout. Clients that keep up therefore get all output from memory. If a client exceeds the
+// timeout, the command stops waiting for that client until lagPause has passed. Slow connections therefore
+// barely delay the command.
 const (
 	deliverTimeout = 20 * time.Millisecond
 	lagPause       = time.Second
@@ -101,11 +101,10 @@ func (s *session) deliver(stream byte, framed []byte, end spool.Position) {
 	}
 }
 
-// deliver sends `framed`, which contains the output from offset `at` to `end`, to a client that has
-// received all earlier output. The client must accept at least one record before the deadline `until`. Each
-// time it does, the deadline is extended. If the client is too slow, or has not received all earlier
-// output, deliver wakes send(), which reads the output from the spool. deliver returns the deadline for the
-// next client.
+// deliver sends `framed`, which contains the output from offset `at` to `end`, directly to this client. The
+// client must accept at least one record before the deadline `until`. Each time it does, the deadline is
+// extended. If the client is too slow, or has not received all earlier output, deliver wakes send(), which
+// reads the output from the spool. deliver returns the deadline for the next client.
 func (c *conn) deliver(framed []byte, at int64, end spool.Position, until time.Time) time.Time {
 	o := &c.outbox
 	select {

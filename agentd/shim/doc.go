@@ -16,12 +16,11 @@
 //     the result of the command is unknown.
 //   - Signals. The command's process group is signalled only until its leader is reaped, so a
 //     reused PID is never hit.
-//   - Reuse. A session host has one session at a time. It accepts another one only after it has
-//     released the lock of the previous session, and no descriptor, goroutine, connection or
-//     setting of that session is left. The commands are therefore as separate as any two processes
-//     of one account.
+//   - Reuse. A session host has one session at a time. Before it accepts another, it releases the previous
+//     session's lock and cleans up all of that session's descriptors, goroutines, connections and settings. The
+//     commands are therefore as separate as any two processes of one account.
 //
-// There is one such process for each running session. It therefore links no net/http, TLS or
-// gRPC, which a test enforces. Its protocol is in package frame. The package knows nothing
-// about the plane or about API tokens.
+// Each running session has its own session host, so the program must stay small: a test checks that it links no
+// net/http, TLS or gRPC. Its protocol is in package frame. The package knows nothing about the plane or about
+// API tokens.
 package shim

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// maxWriters limits how many writers a session remembers. To make room for a new one, a session forgets a
-// writer if the command has read all of its input and the writer has been disconnected for at least
-// forgetAfter. Clients stop trying to reconnect before that.
+// maxWriters limits how many writers (clients that send input) a session remembers. To make room for a new one,
+// a session forgets a writer if the command has read all of its input and the writer has been disconnected for
+// at least forgetAfter. Clients stop trying to reconnect before that.
 const (
 	maxWriters  = 512
 	forgetAfter = reconnectWindow

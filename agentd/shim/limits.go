@@ -15,7 +15,7 @@ import (
 // raised again for the next session.
 const limitsArg = "--limits"
 
-// withLimits changes cmd so that its program starts with the limits.
+// withLimits changes cmd so that its program runs under the given resource limits.
 func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
 	if len(limits) == 0 {
 		return nil
@@ -29,7 +29,8 @@ func withLimits(cmd *exec.Cmd, limits []wire.Limit) error {
 	return err
 }
 
-// execLimited runs in the process that withLimits has prepared. It returns only after an error.
+// execLimited applies the limits that withLimits encoded in `text`, and then executes the program. It returns
+// only on failure.
 func execLimited(text, program string, argv []string) (exit int) {
 	var limits []wire.Limit
 	err := json.Unmarshal([]byte(text), &limits)

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Only the sessions of orders use this file. Their input does not come from a client, and they can have a
-// time limit. The session host takes care of both, so they also work while agentd is not running.
+// This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
+// client, and may have a time limit. The session host handles both features, so they work even while agentd is
+// down.
 
 // killAfter is the time between SIGTERM and SIGKILL for a command that has exceeded its time limit.
 const killAfter = 10 * time.Second

@@ -21,9 +21,9 @@ const (
 
 // pumps copy the command's outputs to an outputWriter, with one goroutine for each output.
 //
-// A pump never discards output that it has read, and never stops while there is output to read. It
-// stops only when it would have to wait. The time that a write takes does not count as idle time,
-// because the command can write output during that time.
+// A pump never discards output that it has read, and never stops while there is output to read. It stops only
+// when it would have to wait. The time that a write takes does not count as idle time, because the command may
+// produce more output meanwhile.
 type pumps struct {
 	outs  []*os.File
 	to    outputWriter
@@ -35,8 +35,8 @@ type pumps struct {
 	stopping bool
 }
 
-// outputWriter stores output. `framed` contains those slots of a batch that are in use. writeOutput is
-// allowed to overwrite the room for their headers.
+// outputWriter stores output. `framed` holds the used slots of a batch. writeOutput may overwrite the header
+// space at the start of each slot.
 type outputWriter interface {
 	writeOutput(stream byte, framed []byte) error
 }

@@ -1,11 +1,11 @@
 // Package signers keeps the public keys whose signatures this machine accepts (R37).
 //
-// There are two lists. The keys in the file `signers` can sign orders, and statements that change the
-// plane's URL or trust roots. The keys in the file `order-signers` can only sign orders. A key that starts
-// nightly jobs from a server therefore cannot move the machine to another plane.
+// There are two lists. The keys in the file `signers` can sign orders, and statements that change the plane's
+// URL or trust roots. The keys in the file `order-signers` can only sign orders. An orders-only key, such as
+// one that a server uses for nightly jobs, therefore cannot move the machine to another plane.
 //
-// Both files have the format of authorized_keys. Every call reads them again, so that a removed key is no
-// longer accepted. Only commands that run on the machine itself change the files.
+// Both files have the format of authorized_keys. Every call rereads them, so that a removed key is no longer
+// accepted. Only commands that run on the machine itself change the files.
 package signers
 
 import (

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// People need the output of their commands to repair a disk that is full or read-only. A spool that
-// must not lose output therefore continues in memory when a write fails.
+// People need the output of their commands to repair a disk that is full or read-only. A spool that must not
+// lose output therefore keeps new output in memory when a write fails.
 //
 // The segments in memory are always the newest ones. They are saved, the oldest first, before any
 // later output goes to the disk, so the files never have a gap. A segment in memory only grows at its
 // end, so a cursor can read its earlier content without the mutex.
 
-// memorySegment is the size at which a segment in memory is complete, in bytes.
+// memorySegment is the size, in bytes, at which an in-memory segment is full and a new one begins.
 const memorySegment = 64 << 10
 
 // inMemory returns the segments that have no file.
@@ -27,8 +27,8 @@ func (s *Spool) inMemory() []segment {
 }
 
 // keepInMemory appends a record to the segments in memory. Their total size is limited to slightly more than
-// a client receives between two acknowledgements. At this limit, keepInMemory deletes acknowledged output. It
-// returns false if that does not make room.
+// the amount that a client receives between two acknowledgements. At this limit, keepInMemory deletes
+// acknowledged output. It returns false if that does not make room.
 func (s *Spool) keepInMemory(rec []byte) bool {
 	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckEvery()+4*memorySegment; m = s.inMemory() {
 		if s.segs[0].end > s.acked {
@@ -61,8 +61,8 @@ func (s *Spool) save() error {
 	return nil
 }
 
-// Save moves the output that is only in memory to the disk, where Open finds it. To make room, Save deletes
-// acknowledged output. After Drop, it also deletes unacknowledged output if necessary, and always succeeds.
+// Save writes the in-memory output to disk, where Open can find it. To make room, Save deletes acknowledged output.
+// Once Drop has been called, Save also deletes unacknowledged output if necessary, and so always succeeds.
 func (s *Spool) Save() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -71,7 +71,7 @@ type segment struct {
 	end   int64 // output offset after its last byte
 	disk  int64 // length of the file in bytes
 
-	memory []byte // the content, while the segment has no file
+	memory []byte // the segment's content; nil once it is on disk
 }
 
 // Spool is the writing side of a spool. It is safe for concurrent use.
@@ -113,8 +113,8 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 	return s, nil
 }
 
-// reserved is how much disk space the first segment allocates in advance, in bytes. If a command
-// fills the disk, its last output is the most important, and the reserved space has room for it.
+// reserved is how much disk space the first segment allocates in advance, in bytes. If a command fills the
+// disk, its last output is the most important, and the reserved space lets the spool still store it.
 const reserved = 64 << 10
 
 // ErrClosed is returned by Record after Close.
@@ -129,9 +129,9 @@ type Position struct {
 	pos int64 // end of the record in that segment file
 }
 
-// Record appends records of one stream to the spool, as one uninterrupted run. Each element of recs begins
-// with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow the
-// header. Record returns how many records it has stored, and the end of the last one.
+// Record appends records of one stream to the spool, without interleaving other output. Each element of recs
+// begins with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
+// the header. Record returns how many records it has stored, and the end of the last one.
 //
 // Record waits until there is room for the first record. There is no room if the spool has reached its disk
 // or memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. Record

@@ -1,10 +1,10 @@
 // Package sshagent lets sessions use the ssh-agent of an attached client.
 //
-// A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same,
-// so SSH_AUTH_SOCK works again after a reconnect. If several clients lend an ssh-agent, requests go
-// to the newest client, because an older connection may have been lost without notice.
+// A session's socket exists exactly as long as a client lends its ssh-agent. The path stays the same, so
+// SSH_AUTH_SOCK works again after a reconnect. If several clients lend an ssh-agent, requests go to the newest
+// client, because an older connection may have died unnoticed.
 //
-// The package does not know HTTP or what the requests mean.
+// The package knows nothing about HTTP and does not interpret the requests.
 package sshagent
 
 import (
@@ -114,7 +114,7 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 	}
 }
 
-// ask returns the answer of the newest lender.
+// ask sends a request to the lenders, newest first, and returns the first answer.
 func (s *Sockets) ask(l *listener, message []byte) []byte {
 	s.mu.Lock()
 	lenders := slices.Clone(l.lenders)

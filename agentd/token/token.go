@@ -41,7 +41,7 @@ type Grant struct {
 	Login *wire.SSHLogin // may be nil; read-only
 }
 
-// Mint creates a token with the given lifetime. 0 means defaultLifetime.
+// Mint creates a token with the given lifetime. If `life` is 0, it uses defaultLifetime.
 func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
 	if life <= 0 {
 		life = defaultLifetime
@@ -96,7 +96,7 @@ func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	return Grant{}, false
 }
 
-// Revoke revokes all tokens of a scope.
+// Revoke revokes all tokens that are limited to the workspace `scope`.
 func (s *Set) Revoke(scope string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

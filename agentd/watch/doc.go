@@ -25,19 +25,19 @@
 //  2. Then all notices that the kernel has queued are read.
 //  3. If one of them says that x was created, deleted or moved, the watch is removed again. The
 //     package looks at x again when it processes that notice.
-//  4. If there is no such notice, x is the directory in the tree. Its parent was watched all the
-//     time, and the kernel queues the notice of a change before it unlocks the parent directory. No
-//     second change could therefore have put another x there without a notice.
+//  4. If there is no such notice, the open directory really is x. Its parent was watched all the time, and the
+//     kernel queues the notice of a change before it unlocks the parent directory. No second change could
+//     therefore have put another x there without a notice.
 //
 // Paths are opened from the watched directory down, without following symlinks. At each step, the device
 // and inode number are compared with those of the directory that is watched there. The watch keeps the
 // inode in use, so its number cannot be reused. If the numbers differ, the directory was moved, and the
 // kernel sends a notice about that.
 //
-// A directory can be moved into a directory that is not watched yet. When this package finds and
-// watches the directory there, the kernel returns the existing watch, and the old path no longer
-// leads to the directory. If the old path still leads to it, the directory has two paths because of
-// a bind mount. It is then watched at the first path, and the second path is reported as unwatched.
+// A watched directory d can be moved to a parent that is not watched yet. When this package later finds d there
+// and adds a watch, the kernel returns the existing one. Normally the old path no longer leads to d. If it
+// does, d has two paths because of a bind mount. It is then watched at the first path, and the second path is
+// reported as unwatched.
 //
 // # One system call changes two names
 //

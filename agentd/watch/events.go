@@ -24,8 +24,8 @@ const (
 // replaced it.
 var errReplaced = errors.New("this connection no longer gets the events of the watch")
 
-// events is the queue between a watch and its reader. It holds encoded events, whose numbers start
-// at 1. append waits for the reader, so no event is dropped before it was sent.
+// events is the queue between a watch and its reader. It holds encoded events, whose numbers start at 1. The
+// append method waits for the reader when the queue is full, so no event is dropped before it was sent.
 type events struct {
 	id string
 
@@ -100,8 +100,8 @@ func (e *events) end() {
 	e.notify()
 }
 
-// attach makes the caller the reader. The reader already has the events up to the number `after`.
-// If the next ones are no longer available, attach returns false.
+// attach makes the caller the reader. `after` is the number of the last event that the caller has received. If
+// the following events are no longer available, attach returns false.
 func (e *events) attach(after uint64) (reader int, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

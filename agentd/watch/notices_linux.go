@@ -153,7 +153,7 @@ func (l *treeScan) removed(n *node, name string, dir bool) error {
 	return l.reportEntry(wire.WatchRemoved, n, name, dir)
 }
 
-// moved reports that an entry was moved away from its name. If another entry was moved to this name just
+// moved handles the first half of a rename (IN_MOVED_FROM). If another entry was moved to this name just
 // before, one system call may have exchanged the two entries. In that case, both names still exist.
 func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) error {
 	dir := x.mask&unix.IN_ISDIR != 0

@@ -166,8 +166,7 @@ func (q *queue) next() (n notice, ok bool, err error) {
 	return n, true, nil
 }
 
-// pair removes and returns the notice of the second half of a rename. Both halves have the same
-// cookie.
+// pair removes and returns a rename's second notice (IN_MOVED_TO). Both halves have the same cookie.
 func (q *queue) pair(cookie uint32) (n notice, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -33,8 +33,8 @@ type node struct {
 	came arrival
 }
 
-// arrival is an entry that was moved into a directory. `from` is the name that it had before, or
-// empty if its old directory is not watched.
+// arrival is an entry that was moved into a directory. `from` is its previous location, or the zero value if it
+// came from an unwatched directory.
 type arrival struct {
 	name string
 	dir  bool
@@ -152,8 +152,8 @@ func (l *treeScan) release() {
 // the queue or about to arrive reports the new path.
 var errMoving = errors.New("the directory is being moved")
 
-// open opens a directory of the tree. It follows no symlinks. On each level, it checks that the
-// directory is the one that is watched at this path.
+// open opens a directory of the tree. It follows no symlinks. It checks that each directory along the path has
+// the device and inode number recorded in its node.
 func (l *treeScan) open(n *node) (int, error) {
 	if n == l.lastDir {
 		return l.lastFd, nil
@@ -286,7 +286,7 @@ func (l *treeScan) notAttached(n *node, err error) error {
 	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.path()), Directory: true, Reason: reason})
 }
 
-// maxListed limits how many names of a listing are remembered.
+// maxListed limits how many names from one directory listing are kept in node.listed.
 const maxListed = 1 << 16
 
 // list reports the entries of a directory that is already watched.
@@ -429,7 +429,7 @@ func limitReached(path, kind string) *wire.Refusal {
 	const hint = "raise the limit on that machine with `sysctl %s=NUMBER` (to keep the new limit after a reboot, set it in /etc/sysctl.d too), or watch fewer directories, for example with --shallow"
 	name, lowest, value := "fs.inotify.max_user_"+kind, math.MaxInt, ""
 	for _, limit := range []string{name, "user.max_inotify_" + kind} {
-		b, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(limit, ".", "/")) // a missing file gives no number
+		b, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(limit, ".", "/")) // if this fails, so does Atoi below
 		if n, err := strconv.Atoi(string(bytes.TrimSpace(b))); err == nil && n < lowest {
 			name, lowest, value = limit, n, fmt.Sprintf(" (%s is %d)", limit, n)
 		}

@@ -19,7 +19,7 @@ import (
 const (
 	// maxWatches limits the number of watches.
 	maxWatches = 32
-	// resumeTimeout is how long a watch without a reader continues, so that a client can reconnect.
+	// resumeTimeout is how long a watch keeps running after losing its reader, so that the client can reconnect.
 	resumeTimeout = 2 * time.Minute
 	// restartPause is the pause before a new scan if the last scan overflowed before it had listed
 	// the whole tree.
@@ -70,9 +70,9 @@ type watch struct {
 	expire      *time.Timer
 }
 
-// Open starts a watch. If `from` is an event token from an earlier watch, Open resumes that watch just
-// after that event. If this is impossible, Open starts a new watch, which begins with an overflow event.
-// Open closes the target's directory if it fails or resumes a watch.
+// Open starts a watch. If `from` is an event token from an earlier watch, Open resumes that watch just after
+// that event. If this is impossible, Open starts a new watch, which begins with an overflow event. Open takes
+// ownership of t.Dir, even if it returns an error.
 func (s *Set) Open(t Target, from string) (*Reader, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +169,7 @@ func (s *Set) DisconnectReaders() {
 	}
 }
 
-// keep lets a watch without a reader continue for resumeTimeout.
+// keep schedules w, which has lost its reader, to end after resumeTimeout.
 func (s *Set) keep(w *watch) {
 	w.unreadSince = time.Now()
 	since := w.unreadSince

@@ -71,7 +71,7 @@ type git struct {
 	answerTimeout time.Duration // timeout for a git command that only reads a checkout
 }
 
-// answerTimeout limits git commands that only read a checkout. They read one small file, but a
+// answerTimeout is the timeout for git commands that only read a checkout. They read one small file, but a
 // session can replace that file with something that blocks git, such as a FIFO.
 const answerTimeout = 30 * time.Second
 
@@ -182,7 +182,7 @@ func (g *git) branch(ctx context.Context, name, at string) (tail string, err err
 
 func clonePrefix(name string) string { return "." + name + ".clone-" }
 
-// abandonedAfter is the age at which a temporary clone cannot be in use any more.
+// abandonedAfter is the age after which a temporary clone is considered abandoned.
 const abandonedAfter = checkoutTimeout + time.Hour
 
 // sweep removes temporary clones left behind by a crash.

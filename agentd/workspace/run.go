@@ -39,14 +39,14 @@ type command struct {
 	umask      int
 	timeout    time.Duration
 	wantStdout bool      // return its standard output separately
-	live       io.Writer // also gets all output as it comes; can be nil
+	live       io.Writer // if not nil, receives a copy of all output as it arrives
 }
 
 var errTimeout = errors.New("timeout")
 
-// run runs a program in its own process session, and kills that session after the timeout. If
-// c.wantStdout is set, `out` is the beginning of its standard output. `tail` is the end of its
-// standard output and standard error together.
+// run runs a program in its own process session, and kills that session after the timeout. `out` is the
+// beginning of the program's standard output, or "" unless c.wantStdout is set. `tail` is the end of its
+// combined standard output and standard error.
 func run(ctx context.Context, c command) (out, tail string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errTimeout)
 	defer cancel()
@@ -123,8 +123,8 @@ func (b both) Write(p []byte) (int, error) {
 
 type outputKey struct{}
 
-// WithOutput returns a context in which scripts also write their output to w. A method that is called with
-// this context stops writing to w before it returns.
+// WithOutput returns a context that makes workspace scripts copy their output to w. Nothing is written to w
+// after the Manager method that received the context has returned.
 func WithOutput(ctx context.Context, w io.Writer) context.Context {
 	return context.WithValue(ctx, outputKey{}, w)
 }
@@ -162,8 +162,8 @@ func writeScript(dir, what, text string) (string, error) {
 	return f.Name(), err
 }
 
-// environ returns the environment of scripts and git: the environment of a session, the variables
-// in env, and the workspace's variables.
+// environ returns the environment for scripts and git: the usual session variables, the variables in env, and
+// the workspace's variables.
 func (m *Manager) environ(ctx context.Context, r *record, env map[string]string) []string {
 	out := login.Environ(ctx, m.Account.Environ(m.Getenv))
 	for k, v := range env {

@@ -20,16 +20,16 @@ const (
 	maxHardLinks = 200_000
 )
 
-// markUsed records the start of a session as the modification time of the workspace's record. That
-// needs no disk space, and older agents can still read the record.
+// markUsed notes that a session is starting by updating the modification time of the workspace's record. Unlike
+// a new field, this needs no disk space and keeps the record readable for older agents.
 func (m *Manager) markUsed(name string) {
 	if err := os.Chtimes(m.recordPath(name), time.Time{}, time.Now()); err != nil {
 		m.Log.Debug("cannot record the use of a workspace", "workspace", name, "error", err)
 	}
 }
 
-// Measure sets the Usage of each workspace. The caller sets Sessions first. A workspace gets half of the
-// remaining time, so that a very large one leaves time for the others.
+// Measure fills in each workspace's Usage field. The caller must have set the Sessions fields. Each workspace
+// but the last gets at most half of the remaining time, so that a very large one cannot starve the others.
 func (m *Manager) Measure(ctx context.Context, list []wire.Workspace) {
 	end := time.Now().Add(measureTimeout)
 	for i := range list {

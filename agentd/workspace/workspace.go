@@ -4,13 +4,13 @@
 // It guarantees:
 //   - A session starts in a workspace only if every checkout exists and has the right origin, and
 //     the prepare script has succeeded. A workspace is prepared for one session at a time.
-//   - The contents of a checkout belong to the person. A checkout is never reset, switched to
-//     another branch or replaced. A clone is made in a temporary directory and renamed when it is
-//     complete, so a crash never leaves half a checkout.
+//   - The contents of a checkout belong to the user. A checkout is never reset, switched to another branch or
+//     replaced. A clone is made in a temporary directory and renamed when it is complete, so a crash never
+//     leaves half a checkout.
 //   - No workspace is inside another one.
 //   - Only Remove deletes a workspace, and never while a session runs or starts in it. If a removal is
-//     interrupted, the next one continues it: the record is deleted last, and says whether the cleanup script
-//     has already run. If the disk is too full to update the record, the script may run again.
+//     interrupted, the next Remove call resumes it: the record is deleted last, and says whether the cleanup
+//     script has already run. If the disk is too full to update the record, the script may run again.
 //   - The environment that a caller passes is used only while scripts and git run. It is never
 //     written to a file or passed as an argument.
 //
@@ -86,7 +86,7 @@ type record struct {
 	Shell     string               `json:"shell"`
 	TimeoutS  float64              `json:"timeout_s"`
 	CreatedAt wire.Time            `json:"created_at"`
-	// Cleaned is true if a removal has begun and the cleanup script has run.
+	// Cleaned is true if the workspace is being removed and its cleanup script has already run.
 	Cleaned bool `json:"cleaned"`
 }
 
@@ -233,10 +233,9 @@ func (m *Manager) names() ([]string, error) {
 	return names, nil
 }
 
-// Create creates a workspace with its checkouts. If it already exists with the same
-// description, Create adds missing checkouts and updates the scripts. If the description
-// differs, it returns a conflict. If a new workspace cannot be completed, nothing of it
-// remains.
+// Create creates a workspace with its checkouts. If the workspace already exists with the same repositories and
+// directories, Create adds missing checkouts and updates the scripts. If they differ, Create returns an error.
+// If creating a new workspace fails partway, nothing is left behind.
 func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.Workspace, error) {
 	r, err := m.parse(req)
 	if err != nil {
@@ -409,9 +408,8 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 // removed. The caller must call leave() as soon as the session exists. From then on, Remove refuses because a
 // session is running.
 //
-// If several requests arrive for one workspace, they wait for each other. After this wait, Enter
-// calls started(), which reports whether another request has already started the same session. In
-// that case, Enter prepares nothing.
+// Concurrent calls for one workspace run one at a time. Once it has the lock, Enter calls started(). If that
+// returns true, another request has already started the same session, and Enter skips the preparation.
 func (m *Manager) Enter(ctx context.Context, name string, env map[string]string, started func() bool) (_ *wire.Workspace, leave func(), err error) {
 	h := m.lockFor(name)
 	h.Lock()

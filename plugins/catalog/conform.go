@@ -37,8 +37,8 @@ type TestCheckDoc struct {
 type Ground struct {
 	Name string // the host name as the person typed it; empty for this machine
 	Host sdk.Host
-	// Service prepares the machine for a test service, and Clean removes everything that the
-	// test left. If both are nil, the test changes nothing on the machine.
+	// Service prepares the machine for a test service, and Clean removes everything that the test left behind. If
+	// both are nil, the test changes nothing on the machine.
 	Service func(ctx context.Context) (conformance.ServiceEnv, error)
 	Clean   func(ctx context.Context) error
 	// Hops starts jump hosts on this machine, and returns them with a TransportHost that

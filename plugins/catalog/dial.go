@@ -56,8 +56,8 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 	return r.conn, detached, nil
 }
 
-// Dir returns a private directory with a short path. It is removed when the plugin
-// stops.
+// Dir returns a private directory whose path is short enough for sockets. The directory is removed when the
+// plugin stops.
 func (t *Transport) Dir() string { return t.dir.path }
 
 // takeOver waits until the plugin connects to l, and returns the connection to the target. The plugin either
