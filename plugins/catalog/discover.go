@@ -20,15 +20,15 @@ import (
 type Dir struct {
 	Path   string
 	Source string // where the path came from, such as an environment variable; for display
-	// Own means that the directory belongs to fleet's installation. It contains a
-	// plugins.lock from the build, which lists fleet's own plugins.
+	// Own means that the directory belongs to fleet's installation. The build puts a plugins.lock there to list
+	// fleet's own plugins.
 	Own bool
 }
 
-// Catalog is a set of plugin directories and locks. The zero value has no plugins.
+// Catalog is a set of plugin directories and lock files. The zero value has no plugins.
 type Catalog struct {
-	Dirs       []Dir  // the first one has the highest precedence
-	PersonLock string // the person's lock file; empty means none
+	Dirs       []Dir  // earlier directories take precedence
+	PersonLock string // path of the person's plugins.lock, or "" if there is no such file
 	InstallDir string // Install copies plugins to this directory
 	RunBase    string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
 	Version    string // version of the program that hosts the plugins
@@ -75,8 +75,8 @@ func ForPerson(e Environment) *Catalog {
 	return c
 }
 
-// ForMachine returns the catalog for an installed version of the agent. It contains
-// only the directory of the executable.
+// ForMachine returns the catalog for an installed version of the agent. The catalog searches only the
+// executable's directory.
 func ForMachine(executable, runBase string) *Catalog {
 	return &Catalog{Dirs: []Dir{besideExecutable(executable)}, RunBase: runBase}
 }
@@ -120,8 +120,8 @@ type Tried struct {
 	Why    string
 }
 
-// Discover searches every directory. It executes nothing. It returns an error if a
-// lock file cannot be read. The plugins in that lock are then refused.
+// Discover searches every directory without executing anything. If a lock file cannot be read, Discover returns
+// an error and marks the plugins that depend on that file as refused.
 func (c *Catalog) Discover() ([]Found, []Tried, error) {
 	person, err := c.personLock()
 	var found []Found
@@ -149,8 +149,8 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			p := filepath.Join(d.Path, e.Name())
 			kind, name, ok := sdk.ParseFileName(e.Name())
 			if !ok {
-				// The directory of the executable also contains other programs. There, only
-				// files whose name starts with fleet- are reported.
+				// The executable's directory also holds unrelated programs, so report a file there only if its name
+				// starts with "fleet-".
 				if !d.Own || strings.HasPrefix(e.Name(), "fleet-") {
 					tried = append(tried, Tried{Path: p, Source: d.Source, State: StateIgnored, Why: "the name does not have the form fleet-KIND-NAME"})
 				}

@@ -6,19 +6,17 @@
 //
 //   - A plugin runs only if a lock file lists it. A plugin is a file named fleet-KIND-NAME in one of fleet's
 //     plugin directories, never in PATH. The package refuses the file if anyone other than this account or root
-//     can write to the file or to a directory above it. It opens the file once, and computes the hash while it
-//     makes a private copy. The hash must match the lock, and only the copy is executed (R40).
+//     can write to the file or to a directory above it. The package opens the file once and hashes it while
+//     making a private copy. The hash must match the lock, and only the copy is executed (R40).
 //   - Nothing hangs. Starting, calling and stopping a plugin all have deadlines. Stopping a plugin kills its
 //     process group. A child process that left the group can keep the plugin's pipes open, but the package does
 //     not wait for them to close (R41).
-//   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A
-//     plugin that uses the SDK then removes the directory of its sockets and kills its
-//     process group. On Linux, the kernel also sends SIGTERM to the plugin when the
-//     thread that started it dies. This also ends a plugin that is still starting.
-//     If a directory is left behind anyway, no process holds its lock, and the next start
-//     of any plugin removes the directory.
+//   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A plugin that uses the SDK
+//     then removes its socket directory and kills its process group. On Linux, the kernel also sends SIGTERM to the
+//     plugin when the thread that started it dies. This also ends a plugin that is still starting. If a directory
+//     is left behind anyway, no process holds its lock, and the next start of any plugin removes the directory.
 //   - A failure causes one error. The error names the plugin's file and version, fleet's
 //     version, and what to upgrade. A plugin is never restarted automatically.
 //
-// The package must not know SSH, the plane or what a plugin is used for.
+// The package must know nothing about SSH, the plane or what a plugin is used for.
 package catalog

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// flock locks a file or directory. If the path does not exist, flock creates a file. If another process holds
-// the lock, flock waits for up to `patience`. The kernel releases the lock if the process dies.
+// flock locks the file at `path`, creating it if necessary. If another process holds the lock, flock waits for
+// up to `patience`. The kernel releases the lock if its holder dies.
 func flock(path string, patience time.Duration) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

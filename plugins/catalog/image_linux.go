@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// anonymousImage copies the plugin to a sealed memory file. The path of the copy is
-// /proc/PID/fd/N with this process's ID, so that the interpreter of a script can open it too.
+// anonymousImage copies the plugin to a sealed memory file. The copy's path is /proc/PID/fd/N rather than
+// /proc/self/fd/N, so that a script's interpreter can open it too.
 func anonymousImage(src io.Reader, name string) (*image, error) {
 	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {

@@ -82,8 +82,8 @@ type Process struct {
 	closeErr  error
 }
 
-// launch starts a plugin that Find returned. It calls register() to add the services that the
-// plugin can call in this process.
+// launch starts a plugin that Find returned. It calls register() to add the gRPC services that this process
+// offers to the plugin.
 func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Server)) (_ *Process, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -143,8 +143,8 @@ func pluginLog(l hclog.Logger, f Found) hclog.Logger {
 	return l.Named("plugin").With("file", f.Path, "version", f.Entry.Description.Version)
 }
 
-// runner returns the process that go-plugin starts. It executes the private copy, with the
-// plugin's file name as argv[0].
+// runner returns the process that go-plugin starts. That process executes the private copy, with the plugin's
+// file name as argv[0].
 func (p *Process) runner(_ hclog.Logger, cmd *exec.Cmd, _ string) (runner.Runner, error) {
 	name := filepath.Base(p.found.Path)
 	cmd.Path, cmd.Args, cmd.Err = p.img.path, []string{name}, nil
@@ -256,7 +256,7 @@ type hosted struct {
 
 func (hosted) GRPCServer(*plugin.GRPCBroker, *grpc.Server) error { return sdk.ErrUnsupported }
 
-// GRPCClient starts to serve the host's services, and tells the plugin how to reach them.
+// GRPCClient starts the host's gRPC services, and tells the plugin how to reach them.
 func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.ClientConn) (any, error) {
 	if _, err := healthv1.NewHealthClient(cc).Check(ctx, &healthv1.HealthCheckRequest{Service: plugin.GRPCServiceName}); err != nil {
 		return nil, err
@@ -281,8 +281,8 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	return nil, sdk.Attach(ctx, cc, id)
 }
 
-// deadlineSlack allows for a plugin noticing a deadline slightly before this process does. A call that is
-// cancelled this close to its deadline is reported as a timeout.
+// deadlineSlack is how close to its deadline a cancelled call is reported as a timeout. It is needed because a
+// plugin may notice the deadline slightly before this process does.
 const deadlineSlack = 250 * time.Millisecond
 
 // NewStream returns an error, because the plugin protocols contain no streaming calls.
@@ -290,8 +290,8 @@ func (p *Process) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.C
 	return nil, sdk.ErrUnsupported
 }
 
-// Invoke makes one call with a deadline. If the plugin has exited, it returns an error that
-// says so. It decodes errors from the plugin with sdk.ErrorFromWire.
+// Invoke makes one call with a deadline. If the plugin has exited, the error says so. Invoke decodes the
+// plugin's own errors with sdk.ErrorFromWire.
 func (p *Process) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	outer := ctx
 	if _, ok := ctx.Deadline(); !ok {

@@ -255,8 +255,8 @@ func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 	if code, why, hint := c.speaks(d); code != "" {
 		return PluginDoc{}, c.problem(code, path, d.Version, "may not run: %s", why).WithHint("%s", hint)
 	}
-	// Write the lock before the plugin. After a crash in between, the lock does not match the
-	// old plugin file. fleet then refuses to run the plugin until it is installed again.
+	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
+	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
 	entry := lock.Entry{File: file, SHA256: sum, Description: d}
 	if err := c.changeLock(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
 		return PluginDoc{}, err
@@ -284,8 +284,8 @@ func readBounded(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, maxPlugin))
 }
 
-// Remove deletes a vendor's plugin from the person's plugin directory and lock.
-// It accepts the same names as Lookup.
+// Remove deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
+// same names as Lookup.
 func (c *Catalog) Remove(what string) error {
 	l, err := c.personLock()
 	if err != nil {

@@ -17,9 +17,8 @@ import (
 	"github.com/hashicorp/go-plugin/runner"
 )
 
-// process runs a plugin for go-plugin. Unlike go-plugin's own runner, it gives the
-// plugin a pipe as standard input, kills the whole process group, and never waits for
-// pipes that a child process outside of this group keeps open.
+// process runs a plugin for go-plugin. Unlike go-plugin's own runner, it gives the plugin a pipe as standard
+// input, kills the whole process group, and never waits for pipes held open by a child that has left the group.
 type process struct {
 	cmd  *exec.Cmd
 	name string
@@ -32,7 +31,7 @@ type process struct {
 	state  error         // the result of cmd.Wait; valid once `exited` is closed
 
 	mu     sync.Mutex
-	pid    int  // 0 before the start
+	pid    int  // 0 until the process has started
 	killed bool // Kill was called, possibly while the process was still starting
 
 	wrote atomic.Int64 // bytes read from standard output
@@ -114,9 +113,9 @@ func (p *process) Start(context.Context) error {
 	return err
 }
 
-// wait waits until the process has exited, and then kills its process group. It kills the
-// group before it reaps the process, because the system can reuse the group's ID after that.
-// If the system cannot wait without reaping, wait kills the group right after reaping.
+// wait waits until the process has exited, and then kills its process group. The kill comes before reaping,
+// because the group's ID can be reused once the process is reaped. If the system cannot wait without reaping,
+// wait kills the group right after reaping.
 func (p *process) wait() {
 	pid := p.cmd.Process.Pid
 	unreaped := awaitExit(pid)
@@ -144,7 +143,7 @@ func (p *process) Wait(ctx context.Context) error {
 	}
 }
 
-// Kill kills the process group. If the process is still starting, Start kills the group.
+// Kill kills the process group. If the process is still starting, Start does so as soon as the process exists.
 func (p *process) Kill(context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -201,7 +200,7 @@ func (p *process) HostToPlugin(network, addr string) (string, string, error) {
 
 var _ runner.Runner = (*process)(nil)
 
-// ended describes how the process exited. It returns "" if it is still running.
+// ended describes how the process exited, or returns "" if the process is still running.
 func (p *process) ended() string {
 	select {
 	case <-p.exited:

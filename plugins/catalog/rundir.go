@@ -37,8 +37,8 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
 	}
-	// The lock file gets its name only after it is locked. Otherwise another
-	// process could find it unlocked and remove the directory.
+	// Lock the file under a temporary name, and then rename it. Otherwise another process could find it unlocked
+	// and remove the directory.
 	making := filepath.Join(path, runLock+".new")
 	f, err := os.OpenFile(making, os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {

@@ -32,8 +32,8 @@ import (
 // BinaryName is the file name of the program.
 const BinaryName = "fleet-plugins"
 
-// ProbesName is the program that runs probes on a machine. It is another link to
-// fleet-plugins, because a second program with gRPC would make the artifact 50% larger.
+// ProbesName is the name of the program that runs probes on a machine. It is another link to fleet-plugins,
+// because a second program with gRPC would make the artifact 50% larger.
 const ProbesName = "agentd-probes"
 
 // Plugins returns all of fleet's own plugins.
@@ -94,9 +94,9 @@ func list(w io.Writer, plugins []sdk.Plugin) error {
 	return nil
 }
 
-// Lock creates a link to dir/fleet-plugins for each plugin, and writes dir/plugins.lock. If want is not nil,
-// Lock includes only the plugins that want() accepts. Lock does not run dir/fleet-plugins, which may have
-// been built for another system. It uses the descriptions in the running program instead.
+// Lock creates a link to dir/fleet-plugins for each plugin, and writes dir/plugins.lock. If `want` is not nil,
+// Lock includes only the plugins that want() accepts. Lock does not run dir/fleet-plugins, which may have been
+// built for another system. It uses the descriptions in the running program instead.
 func Lock(dir, version string, want func(sdk.Description) bool) error {
 	sum, err := hashFile(filepath.Join(dir, BinaryName))
 	if err != nil {

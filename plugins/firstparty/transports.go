@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/transports/proxyjump"
 )
 
-// transports returns the plugins that only a workstation needs. The program for
+// transports returns the plugins that only a workstation needs. The fleet-plugins binary that is installed on
 // machines is built without them, and therefore without an SSH client.
 func transports(version string) []sdk.Plugin {
 	return []sdk.Plugin{

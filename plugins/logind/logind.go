@@ -1,5 +1,5 @@
-// Package logind knows how systemd-logind names accounts, and the commands that change its settings for one
-// account. The commands can be pasted into a shell, even for an account name like DOMAIN\name.
+// Package logind escapes account names as systemd-logind does, and builds the commands that change logind's
+// settings for one account. The commands can be pasted into a shell, even for an account name like DOMAIN\name.
 //
 // The package must not know which plugin uses it.
 package logind
@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Escape returns an account name as systemd writes it in the names of linger files and in the output
-// of busctl (cescape in src/basic/escape.c). Account names have no control characters.
+// Escape returns an account name as systemd writes it in the names of linger files and in the output of busctl
+// (cescape in src/basic/escape.c). It does not handle control characters, which cannot occur in account names.
 func Escape(account string) string {
 	var b strings.Builder
 	for _, c := range []byte(account) {
@@ -32,8 +32,8 @@ func Escape(account string) string {
 	return b.String()
 }
 
-// Lingers reports whether lingering is enabled for an account. It looks for the account's file, which
-// also works while systemd-logind is not running.
+// Lingers reports whether lingering is enabled for an account. It looks for the account's linger file, so it
+// works even while systemd-logind is not running.
 func Lingers(ctx context.Context, h sdk.Host, account string) (bool, error) {
 	if account == "" || strings.Contains(account, "/") {
 		return false, fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, account)

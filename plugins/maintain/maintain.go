@@ -4,7 +4,7 @@
 // update`, `agentd uninstall` and `agentd enroll` delegate the steps to fleet-plugins. Both programs always
 // have the same version, so the arguments and the output need not stay compatible between releases.
 //
-// The package must not know the plane or credentials.
+// The package must know nothing about the plane or credentials.
 package maintain
 
 import (

@@ -8,7 +8,7 @@
 // a deadline, and there is another deadline for all probes together. A probe that fails is
 // reported and does not stop the others.
 //
-// The package must not know the plane, credentials or sessions.
+// The package must know nothing about the plane, credentials or sessions.
 package probehost
 
 import (
@@ -148,8 +148,7 @@ func gather(data string) (sdk.Facts, string, error) {
 		d := time.Duration(min(max(-*known.ClockOffsetMS, -1e12), 1e12) * float64(time.Millisecond))
 		f.ClockOffset = &d
 	}
-	// Use the runtime directory for the sockets of the plugins, because other accounts
-	// cannot access it.
+	// Put the plugins' sockets in the runtime directory, which other accounts cannot access.
 	base := ""
 	if st, err := os.Lstat(service.RuntimeDir); err == nil && st.IsDir() {
 		base = service.RuntimeDir

@@ -33,8 +33,9 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 	return serviceName
 }
 
-// othersScript prints the names of the installations beside the one in $1. It exits with unitTaken if an
-// installation under a different XDG_DATA_HOME already uses the default unit name. $2 is the home directory.
+// othersScript prints the names of the other installations that share a parent directory with the data
+// directory $1. It exits with unitTaken if an installation under a different XDG_DATA_HOME already uses the
+// default unit name. $2 is the home directory.
 const othersScript = place.UnitData + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90

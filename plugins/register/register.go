@@ -1,15 +1,14 @@
 // Package register describes the installed agent as a service and registers it.
 //
-// `fleet install` over SSH and `agentd enroll` on the machine itself register the
-// same service with the same service manager plugins. agentd contains no gRPC, so
-// `agentd enroll` runs fleet-plugins for it.
+// `fleet install` over SSH and `agentd enroll` on the machine itself register the same service with the same
+// service manager plugins. agentd contains no gRPC, so `agentd enroll` runs fleet-plugins to register the service.
 //
 // A registration can be interrupted and repeated. Each file is written completely or not
 // at all, the service record is written before the service is enabled, and a file that
 // already has the right content is not written again. An agent that a person has stopped
 // is never started (R29).
 //
-// The package must not know the plane or credentials.
+// The package must know nothing about the plane or credentials.
 package register
 
 import (
@@ -123,8 +122,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		names = catalog.ServiceManagers(all, facts.OS, facts.Arch)
 	}
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
-		// `agentd enroll` runs this program, and has no flag --scope. Its scope depends on the account
-		// that runs it, so the hint suggests another account.
+		// This program is run by `agentd enroll`, which has no --scope flag. The scope follows from the account, so
+		// the hint suggests using another account.
 		Otherwise: "choose an account other than root, and run the bundle or run agentd enroll as that account; this needs no service manager"}
 	m, found, err := l.Best(ctx, names, o.scope)
 	if err != nil {
@@ -142,8 +141,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	return register(ctx, s)
 }
 
-// OwnPlugins returns the plugins beside this program, for the installation in `data`. Call done() after the
-// plugins have ended.
+// OwnPlugins returns a catalog of the plugins in this program's directory, for the installation in `data`. Call
+// done() after the plugins have ended.
 func OwnPlugins(data, version string, stderr io.Writer) (_ *catalog.Catalog, done func(), _ error) {
 	exe, err := os.Executable()
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // serviceName is the name of the agent's service, without a suffix.
 const serviceName = "fleet-agent"
 
-// startTimeout and stopTimeout are the time limits for the start and the stop of the agent.
+// startTimeout and stopTimeout are the time limits for starting and stopping the agent.
 const (
 	startTimeout = 30 * time.Second
 	stopTimeout  = 20 * time.Second

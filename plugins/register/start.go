@@ -18,7 +18,7 @@ const (
 	maxQuoted = 2 << 10
 	// logLines is how many lines of the service's log an error shows.
 	logLines = 5
-	// logTimeout limits the time for reading these lines.
+	// logTimeout is the timeout for reading the service's log.
 	logTimeout = 10 * time.Second
 )
 
@@ -39,14 +39,14 @@ func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // the service manager's output for Failure to report.
 func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
 
-// Restart restarts the service. Unlike Start, it returns its error, because the old process may still be
-// running.
+// Restart restarts the service. Unlike Start, it returns any error at once, because AwaitRunning could mistake
+// the old process for a restarted one.
 func (s *Service) Restart(ctx context.Context) error {
 	return s.explain(ctx, "cannot restart the agent", s.attempt(ctx, s.Manager.Restart))
 }
 
-// explain turns an error of the service manager into a Failure. Other errors, such as a lost connection or a
-// crashed plugin, are returned unchanged.
+// explain turns a service manager error into a Failure. Other errors, such as a lost connection or a crashed
+// plugin, are returned unchanged.
 func (s *Service) explain(ctx context.Context, problem string, err error) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, sdk.ErrUnreachable) || errors.As(err, new(*fault.Error)) {
 		return err

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// checkWritable returns an error if this process cannot create the missing files of the service. It
+// checkWritable returns an error if this process cannot create the service files that do not exist yet. It
 // changes nothing.
 func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) error {
 	rendered, err := m.Render(ctx, f, s)

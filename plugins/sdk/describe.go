@@ -32,8 +32,8 @@ const SchemaDescription = "fleet.plugin/v1"
 // MaxDescription is the maximum size of the output of `NAME describe`, in bytes.
 const MaxDescription = 64 << 10
 
-// Description describes a plugin. fleet reads it before it runs the plugin. The SDK
-// fills in Schema, Kind and Protocols.
+// Description describes a plugin. fleet reads the description before running the plugin. The SDK fills in
+// Schema, Kind and Protocols.
 type Description struct {
 	Schema  string `json:"schema"`
 	Kind    Kind   `json:"kind"`
@@ -49,8 +49,8 @@ type Description struct {
 	// person has confirmed the machine's host key. Each command is a list of the program and
 	// its arguments. An argument that ends in * allows every argument with this prefix.
 	Commands [][]string `json:"commands"`
-	// Ways lists how a transport can connect to a target. The values are Way constants, such
-	// as WayJumps. Only transports set it. Empty means only WayDirect.
+	// Ways lists how a transport can connect to a target. The values are Way constants, such as WayJumps. Only
+	// transports set this field. An empty list means that the transport supports only WayDirect.
 	Ways []string `json:"ways,omitempty"`
 	// Needs lists the conditions that a ScopeUser service requires to survive logouts and reboots. The values
 	// are Need constants, such as NeedLinger. Only service managers set this field. fleet checks each condition

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A plugin and its host return these errors to each other, and the receiver recognizes them with errors.Is.
+// These errors survive the trip between a plugin and its host: the receiver can test for them with errors.Is.
 // This also works for fs.ErrNotExist, context.Canceled and context.DeadlineExceeded. For any other error, the
 // receiver gets only the text.
 var (
@@ -69,8 +69,7 @@ type remoteError struct {
 func (e *remoteError) Error() string { return e.text }
 func (e *remoteError) Unwrap() error { return e.meaning }
 
-// ErrorFromWire converts a gRPC status back to an error. The other process created the status
-// with ErrorToWire.
+// ErrorFromWire is the inverse of ErrorToWire: it converts a gRPC status from the other process back to an error.
 func ErrorFromWire(err error) error {
 	if err == nil {
 		return nil

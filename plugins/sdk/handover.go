@@ -15,7 +15,7 @@ const (
 	HandoverStream     = 'S' // the data of the connection follows
 )
 
-// handOver passes conn to the host that listens on socket. A TCP or UNIX connection is passed as a file
+// handOver passes conn to the host that listens on `socket`. A TCP or UNIX connection is passed as a file
 // descriptor. For other connections, the data is relayed until one end closes. If the error is nil, the caller
 // must not use conn anymore. `detached` reports whether the connection works without the plugin.
 func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool, err error) {
@@ -61,8 +61,8 @@ func sendDescriptor(u *net.UnixConn, conn syscall.Conn) error {
 // closeWriter is a connection that can stop sending and still receive data.
 type closeWriter interface{ CloseWrite() error }
 
-// splice copies in both directions. If one side stops sending, the other side can still
-// send the rest of its data. An error closes both.
+// splice copies in both directions. If one side stops sending, the other side can still send the rest of its
+// data. An error closes both connections.
 func splice(a, b net.Conn) {
 	done := make(chan error, 2)
 	pass := func(dst, src net.Conn) {

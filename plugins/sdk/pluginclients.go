@@ -112,8 +112,8 @@ func (p *ProbeClient) Codes(ctx context.Context) ([]string, error) {
 // maxFindings limits how many findings one probe may report.
 const maxFindings = 64
 
-// Probe returns the findings of the plugin. If they break the rules of the interface Probe, it returns an
-// error, because an invalid answer must not be mistaken for "no findings".
+// Probe returns the plugin's findings. It returns an error if they violate the contract of the Probe interface,
+// so that an invalid answer is never mistaken for "no findings".
 func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 	codes, err := p.Codes(ctx)
 	if err != nil {
@@ -217,8 +217,8 @@ func (s transportHostServer) Lost(ctx context.Context, r *transportv1.LostReques
 	return &transportv1.LostResponse{}, nil
 }
 
-// NoTransportHost is a TransportHost for transports that need only the target. All methods
-// that return an error fail, and the others do nothing.
+// NoTransportHost is a TransportHost for transports that need only the target. Progress, Output and Lost do
+// nothing, and all other methods return an error.
 type NoTransportHost struct{}
 
 var errNoTransportHost = errors.New("the host provides no SSH configuration, host keys or ssh-agent")

@@ -9,9 +9,9 @@ type Probe interface {
 	// Codes returns every code that Probe can report. It must not access a machine. Vendor codes have the form
 	// VENDOR.CODE, such as acme.license_expired.
 	Codes() []string
-	// Probe returns all current findings, at most one per code. fleet treats a problem
-	// that is not in the list as solved. If Probe cannot find out whether there is a
-	// problem, it must return an error. fleet then keeps the last findings.
+	// Probe returns all current findings, at most one per code. fleet considers an earlier finding resolved once
+	// it is no longer in the list. If Probe cannot find out whether there is a problem, it must return an error.
+	// fleet then keeps the last findings.
 	Probe(ctx context.Context, h Host) ([]Finding, error)
 }
 

@@ -78,9 +78,8 @@ func ServeProbe(d Description, p Probe) { os.Exit(ProbePlugin(d, p).Main(os.Args
 // return.
 func ServeTransport(d Description, t Transport) { os.Exit(TransportPlugin(d, t).Main(os.Args)) }
 
-// Main runs the plugin with the command-line arguments args and returns the exit
-// code. It answers `describe` and `--version`. Without arguments, it serves the
-// plugin until the host ends it.
+// Main runs the plugin with the command-line arguments args and returns the exit code. It answers `describe`
+// and `--version`. Without arguments, it serves the plugin until the host stops the process.
 func (p Plugin) Main(args []string) int {
 	return p.main(args, os.Stdout, os.Stderr)
 }

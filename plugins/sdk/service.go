@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// ServiceManager registers fleet's agent as a service on a machine, and starts,
-// stops and inspects it. It usually runs on a person's workstation and reaches the
-// machine only through Host.
+// ServiceManager registers fleet's agent as a service on a machine, and starts, stops and inspects that
+// service. The plugin usually runs on a person's workstation and reaches the machine only through Host.
 //
 // Calling a method twice must have the same effect as calling it once. A method that the
 // service manager cannot support returns ErrUnsupported.

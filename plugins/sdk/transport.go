@@ -26,8 +26,8 @@ type Hop struct {
 	Host string // host name or IP address, without brackets
 	Port int
 	User string
-	// The algorithms to offer to the hop, in order, with OpenSSH's names. If a list
-	// is nil, the plugin offers the ones that it supports, except weak ones.
+	// The algorithms to offer to the hop, in order of preference, named as in OpenSSH. If a list is nil, the
+	// plugin offers all algorithms that it supports except the weak ones.
 	KeyExchanges, Ciphers, MACs []string
 	// ConnectTimeout limits the time for connecting and completing the key exchange. It is 0 if no timeout is
 	// configured.
@@ -50,8 +50,8 @@ type Target struct {
 // ssh_config(5) does. Its standard input and output are the connection.
 type Proxy struct {
 	Command string // command line for a shell, with all tokens expanded; empty if there is no ProxyCommand
-	// Environ and Dir are the person's environment variables and working directory. They are meant for the
-	// program; the plugin has its own.
+	// Environ and Dir are the person's environment variables and working directory. Run the program with these
+	// values, not with the plugin's own.
 	Environ []string
 	Dir     string
 	// PassesDescriptor means that the program passes a connected file descriptor on

@@ -9,15 +9,15 @@ import (
 	"syscall"
 )
 
-// RunDirPrefix starts the name of every plugin socket directory. See EnvRunDir.
+// RunDirPrefix is the name prefix of every plugin socket directory. See EnvRunDir.
 const RunDirPrefix = "fp"
 
 // watchHost makes the plugin exit when its host exits for any reason.
 //
-// Standard input is a pipe from the host. The host never writes to the pipe, so end of file
-// means that the host has exited. The plugin then removes the directory with its own and the
-// host's sockets, and kills its process group with all programs that it started. SIGTERM has
-// the same effect. Linux sends SIGTERM when the host's thread that started the plugin dies.
+// Standard input is a pipe from the host. The host never writes to the pipe, so end of file means that the host
+// has exited. The plugin then removes the directory that holds both sides' sockets, and kills its own process
+// group, including any programs that it started. SIGTERM has the same effect. Linux sends SIGTERM when the
+// host's thread that started the plugin dies.
 //
 // The pipe is moved to another file descriptor, and standard input becomes
 // /dev/null. A program that the plugin runs can therefore neither read the pipe nor

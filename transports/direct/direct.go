@@ -1,6 +1,5 @@
-// Package direct is the transport that connects to a target by TCP, without jump hosts. It
-// resolves host names as the system does. If a name has several addresses, it tries them as
-// RFC 8305 describes.
+// Package direct is the transport that connects to a target by TCP, without jump hosts. It resolves host names
+// as the system does. If a name has several addresses, the transport tries them as RFC 8305 describes.
 //
 // It knows nothing about SSH, keys or configuration files: the host process resolves
 // the target.
@@ -26,8 +25,8 @@ func Describe(version string) sdk.Description {
 // Transport is the direct transport. The zero value is ready to use.
 type Transport struct{}
 
-// Dial connects by TCP. It refuses a target with jump hosts or a ProxyCommand, because
-// a direct connection would reach a different machine or none.
+// Dial connects by TCP. It refuses a target with jump hosts or a ProxyCommand, because a direct connection
+// would fail or reach the wrong machine.
 func (Transport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (net.Conn, error) {
 	switch {
 	case len(t.Jumps) > 0:

@@ -66,8 +66,8 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	}
 	started := make(chan error, 1)
 	go func() { // this goroutine ends when the program has ended
-		// Keep the OS thread until the program has ended, because the kernel kills the program
-		// when the thread that started it ends.
+		// Stay on this OS thread until the program exits. The kernel kills the program if the thread that started
+		// it goes away.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -181,8 +181,8 @@ func (p *program) keep(b []byte) {
 	p.last = last
 }
 
-// p.after waits in the background until the program has ended. It then calls f() with a
-// description of how the program ended, unless the transport itself ended the program.
+// p.after waits in the background until the program has ended. It then calls f() with a description of the
+// exit, unless the transport itself stopped the program.
 func (p *program) after(f func(how string)) {
 	go func() { // this goroutine ends when the program has ended; Transport.Close ends the program
 		<-p.exited

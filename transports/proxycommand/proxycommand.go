@@ -1,12 +1,11 @@
 // Package proxycommand is the transport for ProxyCommand in ssh_config(5): it starts a program
 // whose standard input and output are the stream to the target.
 //
-// The program gets one end of a socket pair and the host process gets the other, so no
-// data passes through the plugin. The plugin runs as long as the program. The plugin
-// forwards the program's standard error, reports how the program ended, and ends the
-// program when the host process closes the stream. The program is in the plugin's process
-// group. On Linux, the kernel also kills the program when the plugin dies, so the program
-// is never left behind.
+// The program gets one end of a socket pair and the host process gets the other, so no data passes through the
+// plugin. The plugin stays alive while the program runs. It forwards the program's standard error, reports how
+// the program ended, and ends the program when the host process closes the stream. The program is in the
+// plugin's process group. On Linux, the kernel also kills the program when the plugin dies, so the program is
+// never left behind.
 //
 // The package knows nothing about SSH, keys or configuration files: the tokens in the
 // command are already expanded.
@@ -30,9 +29,8 @@ func Describe(version string) sdk.Description {
 }
 
 const (
-	// silence is how long Start waits for the program's first output. Most programs that fail
-	// do so within this time. If the program works, the wait is usually short, because an SSH
-	// server sends its version at once.
+	// silence is how long Start waits for the program's first output. A failing program usually exits within this
+	// time. If the program works, the wait is usually short, because an SSH server sends its version at once.
 	silence = time.Second
 	// endTime is how long to wait for a program to exit after it has closed its output.
 	endTime = time.Second

@@ -61,8 +61,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	conn, at, err := r.dial(ctx, target)
 	if err != nil {
 		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
-			// If the connection to an earlier hop was lost, this hop failed only because of
-			// that. Report the earlier hop instead.
+			// If the connection to an earlier hop was lost, that is the real cause, so report the earlier hop instead.
 			if hop, why, lost := r.lost(); lost {
 				at, err = hop, errors.New(why)
 			}
@@ -94,8 +93,8 @@ func (r *route) dial(ctx context.Context, target sdk.Target) (conn net.Conn, at 
 			}
 			return err
 		}, func(err error) bool {
-			// Try again only if the server hung up and the connection did not come from a ProxyCommand.
-			// When a ProxyCommand ends, the host process is told so and considers the hop lost.
+			// Try again only if the server hung up and the connection did not come from a ProxyCommand. A
+			// ProxyCommand cannot be retried, because its exit is reported to the host process as a lost hop.
 			hung := new(sshlogin.HungUp)
 			return errors.As(err, &hung) && (i > 0 || target.Proxy.Command == "")
 		}, func(err error) {

@@ -64,9 +64,9 @@ func (r *route) close() {
 // connection to a hop has ended too. If so, the plugin reports that hop as the cause.
 const settleTime = 100 * time.Millisecond
 
-// r.lost returns the first hop whose connection has ended. The connections to the hops after it
-// end too, so this hop is the cause. The last result is false if no connection to a hop has
-// ended, for example if only the target closed its connection.
+// r.lost returns the first hop whose connection has ended. That hop is the root cause, because all later hops
+// are reached through it. The last result is false if no connection to a hop has ended, for example if only the
+// target closed its connection.
 func (r *route) lost() (sdk.Hop, string, bool) {
 	r.mu.Lock()
 	ended, closed := r.ended, r.closed

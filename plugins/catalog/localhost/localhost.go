@@ -34,7 +34,7 @@ type Host struct {
 	F    sdk.Facts
 	Root string
 	Path string
-	Say  func(message string) // shows the messages of Progress; nil discards them
+	Say  func(message string) // shows progress messages; if it is nil, they are discarded
 }
 
 // Gather collects the facts about this machine and account.
@@ -61,8 +61,8 @@ func Gather() (sdk.Facts, error) {
 	return f, nil
 }
 
-// accountName asks id(1), which also knows accounts from directory services such as LDAP. For an account
-// without a name, it returns the user ID.
+// accountName gets the account's name from id(1), which also knows directory services such as LDAP. If the
+// account has no name, accountName returns the user ID.
 func accountName() string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -231,7 +231,7 @@ func (h *Host) Progress(_ context.Context, message string) {
 	}
 }
 
-// capped is a writer that stores only the beginning of the data, at most max bytes.
+// capped is a writer that keeps only the first `max` bytes.
 type capped struct {
 	b    []byte
 	max  int

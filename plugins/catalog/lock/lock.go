@@ -90,7 +90,7 @@ func (e Entry) check() error {
 	return nil
 }
 
-// Read reads a lock file. A missing file is an empty lock.
+// Read reads a lock file. A missing file is treated as empty.
 func Read(path string) (Lock, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -34,8 +34,7 @@ const (
 	CredentialUnwritable = "credential_unwritable"
 )
 
-// A machine accepts no work below the block limits. Below the warn limits, it
-// reports a warning.
+// A machine that crosses a "block" threshold accepts no work. Crossing a "warn" threshold only causes a warning.
 const (
 	diskBlock   = 256 << 20
 	diskWarn    = 1 << 30
@@ -140,8 +139,7 @@ func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	}}, nil
 }
 
-// lostAtReboot returns a finding if the crontab has no @reboot line that runs a program in the
-// subdirectory service/ of the agent's data directory.
+// lostAtReboot returns a finding if the crontab has no @reboot line that runs a program under DATA/service/.
 func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxRead})
 	why := "crontab is missing"
@@ -177,9 +175,9 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 var killSettings = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
 	"KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers"}
 
-// killedAtLogout checks whether systemd-logind kills the agent at a logout. logind kills the
-// processes in the scope of the login session, even if the account lingers. The probe runs in the
-// agent's cgroup, so /proc/self/cgroup shows the agent's scope.
+// killedAtLogout checks whether systemd-logind kills the agent at a logout. logind kills every process in the
+// login session's cgroup, even if the account lingers. The probe shares the agent's cgroup, so
+// /proc/self/cgroup shows whether the agent is affected.
 func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Init != "systemd" {
 		return nil, nil
@@ -206,9 +204,9 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	}}, nil
 }
 
-// kills reports whether systemd-logind kills the processes of an account at its last logout.
-// `settings` is the output of killSettings. It is empty if systemd-logind does not run. In that
-// case, nothing kills the processes.
+// kills reports whether systemd-logind kills the processes of an account at its last logout. `settings` is the
+// output of killSettings. That output is empty if systemd-logind is not running. In that case, nothing kills
+// the processes.
 func kills(settings, user string) bool {
 	lines := strings.Split(settings, "\n")
 	if len(lines) < 3 || lines[0] != "b true" {

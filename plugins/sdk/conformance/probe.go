@@ -29,7 +29,7 @@ func (l local) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	return l.p.Probe(ctx, h)
 }
 
-// ProbeEnv contains what the function Probe needs to test a probe.
+// ProbeEnv is the test environment for the Probe function.
 type ProbeEnv struct {
 	Description sdk.Description
 	Host        sdk.Host // the machine that the probe examines; the checks change nothing on it

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// ServiceEnv contains what the function Service needs to test a service manager.
+// ServiceEnv is the test environment for the Service function.
 type ServiceEnv struct {
 	Description sdk.Description
 	Host        sdk.Host
@@ -21,9 +21,8 @@ type ServiceEnv struct {
 	// If Live is set, the program must exist and must be able to run on the machine.
 	Facts sdk.Facts
 	Spec  sdk.Spec
-	// Live allows the checks to register, start, stop and remove the service. Write
-	// and Remove write and remove the rendered files, as fleet would. SetLatch
-	// creates and removes the latch.
+	// Live allows the checks to register, start, stop and remove the service. The Write and Remove functions
+	// install and delete the rendered files, as fleet would. SetLatch creates and removes the latch.
 	Live     bool
 	Write    func([]sdk.File) error
 	Remove   func([]sdk.File) error
@@ -191,8 +190,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return err
 		})
 	}
-	// Enable is allowed to fail with ErrUnsupported if the error also explains why the service
-	// cannot start at boot.
+	// Enable may fail with ErrUnsupported, provided that the error explains why the service cannot start at boot.
 	enable := func(ctx context.Context) (atBoot bool, err error) {
 		err = m.Enable(ctx, h, spec)
 		if errors.Is(err, sdk.ErrUnsupported) && strings.TrimSpace(err.Error()) != sdk.ErrUnsupported.Error() {

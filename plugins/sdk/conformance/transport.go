@@ -18,7 +18,7 @@ type Dialer interface {
 	Dial(ctx context.Context, t sdk.Target) (net.Conn, error)
 }
 
-// TransportEnv contains what the function Transport needs to test a transport.
+// TransportEnv is the test environment for the Transport function.
 type TransportEnv struct {
 	// Target describes how the transport should reach a local address, for example through jump hosts. If
 	// Target is nil, the transport connects to the address directly.

@@ -1,6 +1,5 @@
-// Package launchd is the service manager plugin for macOS. It creates a LaunchAgent
-// of the account in user scope, and a LaunchDaemon that runs as the account in
-// system scope.
+// Package launchd is the service manager plugin for macOS. In user scope, it creates a LaunchAgent for the
+// account. In system scope, it creates a LaunchDaemon that runs as the account.
 //
 // The plugin has only been tested with a simulated launchctl, not on a Mac. Detect and Render
 // tell the person so.
@@ -10,7 +9,7 @@
 // and sends nothing to the plane. KeepAlive restarts the agent only after a failure, not
 // after exit code 0. AbandonProcessGroup keeps sessions running when the agent exits.
 //
-// The package must not know SSH or how the agent's directories are chosen.
+// The package must know nothing about SSH or how the agent's directories are chosen.
 package launchd
 
 import (
@@ -202,8 +201,7 @@ func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, o
 	return f, "", "", nil
 }
 
-// Reload unloads and loads the job if it is loaded, because launchd reads a
-// property list only when it loads the job.
+// Reload reloads the job if it is currently loaded, because launchd reads a property list only at load time.
 func (m Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	f, d, _, err := loaded(ctx, h, s)
 	if err != nil || d == "" {
@@ -289,8 +287,8 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return nil
 }
 
-// Status parses the output of launchctl print. Apple does not guarantee its format,
-// so an unexpected output leads to StateUnknown.
+// Status parses the output of launchctl print. Apple does not guarantee that format, so unexpected output
+// results in StateUnknown.
 func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, error) {
 	st := sdk.Status{State: sdk.StateUnknown}
 	f, d, out, err := loaded(ctx, h, s)

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Exit codes of launchctl. They are the error numbers of macOS.
+// Exit codes of launchctl. They are macOS errno values.
 const (
 	exitNotLoaded  = 3  // ESRCH
 	exitIO         = 5  // EIO: bootstrap returns it for a few seconds after a bootout, but also for permanent failures
@@ -18,8 +18,8 @@ const (
 	exitAlready    = 37 // EALREADY: another operation is in progress, possibly the removal of the job
 )
 
-// settle repeats try() until it returns again=false. launchd removes a job in the background, which
-// can take as long as the job needs to stop. After that time, settle returns the last error.
+// settle calls try() until it returns again=false, because launchd removes a job asynchronously. Once the job's
+// stop timeout plus a margin has passed, settle gives up and returns the last error.
 func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error)) error {
 	deadline := time.Now().Add(s.StopTimeout + 10*time.Second)
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {

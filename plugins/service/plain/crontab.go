@@ -32,8 +32,8 @@ func cronLine(s sdk.Spec) (string, error) {
 	return "@reboot /bin/sh " + quote(scriptPath(s)) + " start" + mark(s), nil
 }
 
-// notePath returns the path of an empty file that exists while the crontab has the @reboot line.
-// It is needed when the crontab cannot be read.
+// notePath returns the path of an empty file that exists while the crontab has the @reboot line. If the crontab
+// becomes unreadable, this file tells whether the line is there.
 func notePath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
 
 // keepNote creates the file at notePath if `has` is true, and removes it otherwise.
@@ -74,9 +74,8 @@ func withoutOurs(lines []string, s sdk.Spec) []string {
 	return slices.DeleteFunc(slices.Clone(lines), func(l string) bool { return strings.HasSuffix(l, mark(s)) })
 }
 
-// readCrontab returns the lines of the account's crontab. ErrUnsupported means that
-// there is no crontab program, that the account is not allowed to use it, or that it does
-// not work.
+// readCrontab returns the lines of the account's crontab. ErrUnsupported means that the crontab program is
+// missing, broken or forbidden for this account.
 func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}, Limit: sdk.MaxStdin})
 	if errors.Is(err, fs.ErrNotExist) || err == nil && r.Exit == 127 {
@@ -120,10 +119,9 @@ func splitLines(text string) []string {
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 }
 
-// editCrontab replaces this installation's line in the crontab with a new line, or removes the old one if
-// line is empty. It writes nothing if the crontab is already right, or if the existing lines cannot be read
-// completely. If the crontab cannot be changed, the error wraps ErrUnsupported and says why, and the other
-// lines are unchanged.
+// editCrontab replaces this installation's line in the crontab with `line`, or just removes it if `line` is empty.
+// It writes nothing if the crontab is already right, or if the existing lines cannot be read completely. If the
+// crontab cannot be changed, the error wraps ErrUnsupported and says why, and the other lines are unchanged.
 func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error {
 	before, err := readCrontab(ctx, h)
 	if err != nil {
@@ -173,8 +171,8 @@ func holds(lines, want []string) bool {
 	return len(want) == 0
 }
 
-// writeCrontab replaces the account's crontab. If the program crontab fails, the first result
-// contains its exit code and error output.
+// writeCrontab replaces the account's crontab. If the crontab program fails, the first result contains its exit
+// code and error output.
 func writeCrontab(ctx context.Context, h sdk.Host, lines []string) (failed string, err error) {
 	c := sdk.Command{Argv: []string{"crontab", "-r"}}
 	if len(lines) > 0 {

@@ -9,7 +9,7 @@
 // This package is also the example for vendors: a complete service manager that
 // uses only the SDK. Start reading at Detect.
 //
-// The package must not know SSH or how the agent's directories are chosen.
+// The package must know nothing about SSH or how the agent's directories are chosen.
 package plain
 
 import (
@@ -209,8 +209,8 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return err
 }
 
-// Disable removes the @reboot line and stops the service. If it cannot change the crontab, it
-// returns an error, unless the crontab has no line of this installation anyway.
+// Disable removes the @reboot line and stops the service. A crontab that cannot be changed is an error only if
+// it may still contain this installation's line.
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	err := editCrontab(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {

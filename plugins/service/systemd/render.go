@@ -90,7 +90,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		file.Path, file.Owner = path.Join(f.Home, ".config/systemd/user", UnitName(s)), s.User
 	}
-	// In system scope, only root can start the unit. Other accounts get no commands for it.
+	// In system scope, only root can control the unit, so leave the commands empty for other accounts.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
 		out.StartArgv, out.StopArgv, out.RestartArgv = local(s, "start"), local(s, "stop"), local(s, "restart")
 	}
@@ -171,7 +171,7 @@ func check(s sdk.Spec) error {
 	return nil
 }
 
-// checkUser refuses account names that could be a path or an option.
+// checkUser refuses account names that could be mistaken for a path or an option.
 func checkUser(u string) error {
 	if u == "" || u == "." || u == ".." || strings.HasPrefix(u, "-") || strings.Contains(u, "/") || u != strings.TrimSpace(u) || !expressible(u) || len(u) > 255 {
 		return fmt.Errorf("%w: invalid account name %q", sdk.ErrInvalid, u)
@@ -220,12 +220,12 @@ func execStart(argv []string) string {
 	return strings.Join(words, " ")
 }
 
-// throughEnv returns a command that lets env execute argv in the same process.
+// throughEnv wraps argv in env(1), which executes the program without forking.
 //
-// SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env
-// (bin_t), which then runs as unconfined_service_t and can execute any file: see
-// unconfined_server_domtrans in Fedora's selinux-policy. A label on the agent's own programs would
-// not survive a relabeling of the disk.
+// SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env (bin_t),
+// which then runs as unconfined_service_t and can execute any file: see unconfined_server_domtrans in Fedora's
+// selinux-policy. Giving the agent's programs another label is no solution, because relabeling the disk would
+// undo it.
 func throughEnv(argv []string) []string {
 	if strings.Contains(argv[0], "=") { // env would parse the path as a variable assignment
 		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)

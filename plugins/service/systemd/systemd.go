@@ -12,7 +12,7 @@
 // Only Status shows whether a start worked: systemctl start exits with 0 if the
 // condition of the unit is false, and with 1 if the start is slow.
 //
-// The package must not know SSH or how the agent's directories are chosen.
+// The package must know nothing about SSH or how the agent's directories are chosen.
 package systemd
 
 import (
@@ -49,8 +49,8 @@ func Describe(version string) sdk.Description {
 // Manager implements sdk.ServiceManager. Its zero value is ready to use.
 type Manager struct{}
 
-// oldest is the oldest supported version of systemd, that of RHEL 8. The newest setting of the
-// unit, RuntimeDirectoryPreserve, needs version 235.
+// oldest is the oldest supported version of systemd, that of RHEL 8. The newest setting that the unit uses,
+// RuntimeDirectoryPreserve, needs version 235.
 const oldest = 239
 
 // Detect checks that process 1 is systemd, and whether the account's user manager works.
@@ -106,7 +106,7 @@ func version(out string) int {
 	if i := strings.IndexFunc(digits, func(r rune) bool { return r < '0' || r > '9' }); i >= 0 {
 		digits = digits[:i] // versions can have a suffix: 254~rc1, 252.39-1~deb12u2
 	}
-	n, _ := strconv.Atoi(digits) // text that is not a number gives 0, which counts as too old
+	n, _ := strconv.Atoi(digits) // text that is not a number gives 0, which Detect rejects as too old
 	return n
 }
 
@@ -125,7 +125,7 @@ func systemctl(ctx context.Context, h sdk.Host, f sdk.Facts, scope sdk.Scope, ar
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"systemctl"}, args...)})
 }
 
-// change runs systemctl with the rights to change the service.
+// change runs a systemctl command that modifies the service. In system scope, the command runs as root.
 func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	f, err := h.Facts(ctx)
 	if err != nil {
@@ -302,8 +302,8 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 	return r.Stdout, nil
 }
 
-// Linger reports whether lingering is enabled for the account, and can enable it. loginctl
-// needs the account name if it does not run in a login session.
+// Linger reports whether lingering is enabled for the account. If `enable` is true, Linger first tries to turn
+// it on. It passes the account name explicitly, because loginctl cannot infer the name outside a login session.
 func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) (sdk.Linger, error) {
 	if s.Scope == sdk.ScopeSystem {
 		return sdk.Linger{Enabled: true}, nil

@@ -116,7 +116,7 @@ func (h *Host) Hops() []sdk.Hop {
 	return out
 }
 
-// Refuse makes VerifyHostKey refuse the key of a jump host. Pass "" to accept all keys again.
+// Refuse makes VerifyHostKey reject the given jump host's key. Pass "" to accept all keys again.
 func (h *Host) Refuse(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -134,7 +134,7 @@ func (h *Host) Logins(id string) int {
 	return one.logins
 }
 
-// Drop closes every connection of a jump host.
+// Drop closes every connection to and from the given jump host.
 func (h *Host) Drop(id string) {
 	if one := h.find(id); one != nil {
 		one.drop()
@@ -147,7 +147,7 @@ func (h *Host) LostAt(ctx context.Context) string {
 	return h.await(ctx, func() (string, bool) { return h.lost, h.lost != "" })
 }
 
-// Heard waits until the transport reports output of a program, and returns all output so far.
+// Heard waits until the transport reports output from a ProxyCommand, and returns all output so far.
 func (h *Host) Heard(ctx context.Context) string {
 	return h.await(ctx, func() (string, bool) { return string(h.said), len(h.said) > 0 })
 }
@@ -194,7 +194,7 @@ func (h *Host) HostKeyAlgorithms(_ context.Context, id string) ([]string, error)
 	return []string{ssh.KeyAlgoED25519}, nil
 }
 
-// VerifyHostKey accepts the key of a jump host unless Refuse was called for it.
+// VerifyHostKey accepts a jump host's key unless Refuse was called for that host.
 func (h *Host) VerifyHostKey(_ context.Context, id string, key []byte, _ string) error {
 	one := h.find(id)
 	if one == nil {
