@@ -34,7 +34,7 @@ func diskBlocker(data string, err error) *wire.Blocker {
 	b := &wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock}
 	switch {
 	case errors.Is(err, syscall.EDQUOT):
-		b.Detail, b.Remedy = "the disk quota for "+data+" is used up", "delete files of the account, or raise its quota"
+		b.Detail, b.Remedy = "the disk quota for "+data+" is used up", "delete some of the account's files, or raise its quota"
 	case errors.Is(err, syscall.EROFS):
 		b.Detail, b.Remedy = "the file system of "+data+" is mounted read-only", "check the disk for errors, then remount the file system writable"
 	default:

@@ -33,7 +33,7 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 		return false
 	}
 	a.exiting.Do(func() {
-		a.Log.Info("the account's groups have changed; agentd exits, and systemd starts it again")
+		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
 		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600) // best effort: the file makes `agentd login` wait for the restart
 		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
 	})

@@ -357,7 +357,7 @@ func (l *Loop) open() {
 	if p != nil {
 		c, err := l.Dial(*p, gate)
 		if err != nil {
-			l.Log.Error("cannot use the stored configuration of the plane", "error", err)
+			l.Log.Error("cannot use the stored plane configuration", "error", err)
 		} else {
 			l.client, l.home = c, p.URL
 		}

@@ -40,7 +40,7 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 		moved, err = l.Store.AdvanceGate(ctx, f, cred, want)
 	}
 	if err != nil && ctx.Err() == nil && !unauthorizedCheck {
-		l.Log.Warn("cannot change to the gate token that the plane wants", "wanted", want, "error", err)
+		l.Log.Warn("cannot switch to the gate token that the plane wants", "wanted", want, "error", err)
 	}
 	if moved {
 		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().Gate)
@@ -77,7 +77,7 @@ func (l *Loop) worker(ctx context.Context) {
 				l.mu.Lock()
 				l.returned = false
 				l.mu.Unlock()
-				l.Log.Info("the plane accepts this machine again, after it had reported that the machine was deleted")
+				l.Log.Info("the plane accepts this machine again, although it reported earlier that the machine was deleted")
 			}
 		}
 		if client != nil {

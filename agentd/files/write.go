@@ -284,7 +284,7 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 		return nil // this file system does not support syncing directories
 	}
 	if err != nil {
-		return fmt.Errorf("%s was written, but a power failure may undo that: %w", w.at, err)
+		return fmt.Errorf("%s was written, but a power failure may undo the write: %w", w.at, err)
 	}
 	return nil
 }

@@ -483,7 +483,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 	if !r.Cleaned {
 		_, err := os.Stat(r.Path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("cannot run the cleanup script of the workspace: %w", err)
+			return nil, fmt.Errorf("cannot run the workspace's cleanup script: %w", err)
 		}
 		if err == nil && r.Cleanup != "" {
 			tail, err := m.script(ctx, r, "cleanup", r.Cleanup, env)

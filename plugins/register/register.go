@@ -201,7 +201,7 @@ func write(_ context.Context, f sdk.File) (changed bool, err error) {
 		return false, fmt.Errorf("cannot read the service file: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
-		return false, fmt.Errorf("cannot create the directory of the service file: %w", err)
+		return false, fmt.Errorf("cannot create the directory for the service file: %w", err)
 	}
 	if err := durable.WriteFile(f.Path, f.Content, f.Mode); err != nil {
 		return false, fmt.Errorf("cannot write the service file: %w", err)

@@ -30,7 +30,7 @@ func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 		err = errors.New(lastBytes(r.Stderr))
 	}
 	if err != nil {
-		return fmt.Errorf("cannot create the directory of the service's log: %w", err)
+		return fmt.Errorf("cannot create the service's log directory: %w", err)
 	}
 	return nil
 }

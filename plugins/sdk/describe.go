@@ -165,7 +165,7 @@ func (d Description) Check() error {
 		}
 	}
 	if len(d.Ways) > 16 || len(d.Ways) > 0 && d.Kind != KindTransport {
-		return bad("it lists %d ways to connect; only a transport can list them, and at most 16", len(d.Ways))
+		return bad("it lists %d ways to connect; only a transport can list them, and the limit is 16", len(d.Ways))
 	}
 	for _, w := range d.Ways {
 		if !printable(w, 64) || w == "" {
@@ -173,7 +173,7 @@ func (d Description) Check() error {
 		}
 	}
 	if len(d.Needs) > 16 || len(d.Needs) > 0 && d.Kind != KindService {
-		return bad("it lists %d needs; only a service manager can list them, and at most 16", len(d.Needs))
+		return bad("it lists %d needs; only a service manager can list them, and the limit is 16", len(d.Needs))
 	}
 	for _, n := range d.Needs {
 		if !printable(n, 64) || n == "" {
