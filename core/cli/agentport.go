@@ -26,7 +26,7 @@ import (
 // sent to the machine. fleet stores only a digest of the caller's token, and never reveals the agent's own
 // token.
 
-// agentTarget is the TARGET that stands for the machine's agent.
+// agentTarget is the special TARGET argument that makes fleet forward connect to the machine's agent.
 const agentTarget = "agent"
 
 const (

@@ -22,7 +22,7 @@ func Main(args []string, std command.IO, version string) int {
 	return app.Main(orGreeting(args), std)
 }
 
-// App describes fleet as people see it, with the commands of both fleet-front and fleet-host.
+// App defines the complete fleet command line, including the commands that fleet-host implements.
 func App(getenv func(string) string, version string) *command.App {
 	return &command.App{Name: "fleet", Summary: "manage machines that accept no inbound connections", Version: version,
 		Flags: operator.CommonFlags(), Signals: true, Commands: Commands(version), Topics: topics, Examples: Examples,

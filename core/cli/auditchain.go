@@ -10,14 +10,13 @@ import (
 // auditChain verifies a plane's audit log by recomputing the hash of every entry. The log must contain the
 // last entry that an earlier run verified.
 //
-// The plane's operator can prune the oldest entries, and a wire.ActionAuditPrune entry records this. A pruned
-// log is valid only if the previously verified entry is still in the log, or was the newest entry to be
-// pruned.
+// The plane's operator can prune the oldest entries, which adds a wire.ActionAuditPrune entry to the log. A
+// pruned log is valid only if no entry after the previously verified one was removed.
 type auditChain struct {
 	known    wire.AuditHead // the last entry that an earlier run verified; zero on the first run
 	removed  wire.AuditHead // the newest pruned entry; zero if the log was never pruned
 	head     wire.AuditHead // the last entry that this run has verified
-	recorded bool           // whether this run has seen the entry that records the pruning
+	recorded bool           // true once this run has seen the audit entry that documents the removal of old entries
 }
 
 const auditBrokenHint = "save the plane's current log (fleet audit --jsonl), and compare it with the copy written by planed serve --audit-sink;\n" +
@@ -75,7 +74,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 		WithHint("ask the operator for the exported file if you need these entries, and accept the log with fleet audit verify --reset")
 }
 
-// end verifies that the log ends with head, the last entry according to the plane.
+// end verifies that the log is complete. "head" is the entry that the plane reports as its newest.
 func (c *auditChain) end(head wire.AuditHead) error {
 	if c.head.Hash == "" {
 		c.head.Hash = wire.AuditGenesis // the log is empty

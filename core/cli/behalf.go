@@ -27,9 +27,9 @@ type Behalf interface {
 	Host
 	// Connected reports whether fleet-host has an open SSH connection to the host with this alias.
 	Connected(alias string) bool
-	// Begin is called just before the session starts. Set input if the command reads standard input. Begin
-	// returns the session's ID and context. If the client cannot write the output, the context is canceled
-	// with agentclient.ErrOutput as its cause.
+	// Begin is called just before the session starts. "input" says whether the command reads standard input.
+	// Begin returns the session's ID and context. If the client cannot write the output, the context is
+	// canceled with agentclient.ErrOutput as its cause.
 	Begin(ctx context.Context, input bool) (session string, within context.Context, err error)
 	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
@@ -80,7 +80,7 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	},
 	"file": func(b Behalf, reach Reach) *command.Command {
 		c := fileCommand(reach)
-		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls, and cat for small files; fleet-front handles large files, because it can resume after a lost connection
+		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls and cat; large files are left to fleet-front, which can resume after a lost connection
 		return c
 	},
 	"host": func(b Behalf, _ Reach) *command.Command {

@@ -17,7 +17,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// deleteSingly is the threshold above which fleet delete deletes machines in batches, not one by one.
+// deleteSingly is the maximum number of machines to delete one by one. Larger selections are deleted in
+// batches.
 const deleteSingly = 100
 
 func deleteCommand() *command.Command {
@@ -96,7 +97,7 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Mac
 	return nil
 }
 
-// howToUninstall says how to remove the agent of a deleted machine.
+// howToUninstall returns instructions for removing the agent from a deleted machine.
 func howToUninstall(links []operator.Link, machine string) string {
 	for _, l := range links {
 		if l.Machine != machine {
@@ -113,8 +114,7 @@ func howToUninstall(links []operator.Link, machine string) string {
 	return "run fleet uninstall ACCOUNT@HOST, or agentd uninstall on the machine"
 }
 
-// forgetDeleted removes the link of a machine if err says that somebody else has deleted the
-// machine.
+// forgetDeleted removes a machine's link if err reports that the machine has already been deleted.
 func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 	var gone *planeclient.DeletedError
 	if !errors.As(err, &gone) {

@@ -68,7 +68,7 @@ func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Cl
 	ctx, cancel := context.WithTimeout(ctx, lookUpWithin)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)
-	if w.More { // add a dummy word, or the shell would insert a prefix that only the first page of results shares
+	if w.More { // the list is incomplete; a dummy word stops the shell from inserting its common prefix
 		w.Words = append(w.Words, prefix+"...")
 	}
 	return w.Words, err
@@ -117,8 +117,9 @@ func completePlace(ctx context.Context, c *command.Call, word string) []command.
 	return completeMachines(ctx, c, word, ":")
 }
 
-// completeCopyPlace completes an argument of fleet cp, which is MACHINE:PATH or a local path. The shell
-// completes local paths, unless the word can also be the start of a machine's name.
+// completeCopyPlace completes an argument of fleet cp, which is MACHINE:PATH or a local path. Local paths are
+// normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
+// both the matching machines and the matching files.
 func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found []command.Candidate, files bool) {
 	if parsePlace(word).machine != "" {
 		return completePlace(ctx, c, word), false

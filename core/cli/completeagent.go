@@ -89,11 +89,12 @@ func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.C
 const (
 	// maxListedBytes limits the memory used for one directory listing.
 	maxListedBytes = 4 << 20
-	// fleet checks whether symbolic links point to directories only if at most maxFollowed candidates match.
+	// maxFollowed limits extra requests: symbolic links are resolved only if there are at most this many
+	// matches.
 	maxFollowed = 2
 )
 
-// completePaths returns the remote paths that start with the typed text, each prefixed with lead.
+// completePaths returns the remote paths that start with the typed text. It prepends "lead" to each result.
 func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir

@@ -139,9 +139,9 @@ type copyRun struct {
 	furthest int64                     // the highest value of "reached" in any earlier attempt
 }
 
-// uselessTries is how many consecutive attempts must make no progress before fleet gives up. A timeout alone
-// would give up too early, because each attempt starts by comparing the files that are already copied, which
-// can be slow.
+// uselessTries is the minimum number of consecutive attempts without progress before fleet gives up. A timeout
+// alone could expire too early, because each attempt starts with a slow comparison of the files that are
+// already copied.
 const uselessTries = 5
 
 // attempts runs the copy, and retries whenever the connection is lost. It returns when the copy is complete or

@@ -61,7 +61,7 @@ func runCp(ctx context.Context, c *command.Call, reach Reach) error {
 	}, nil)
 }
 
-// copySelection returns nil if the command line has no selector.
+// copySelection parses the machine selector. It returns nil if the command line has none.
 func copySelection(c *command.Call) (*fanout.Selection, error) {
 	filter, err := fanout.Filter(c)
 	if err != nil {

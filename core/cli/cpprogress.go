@@ -62,7 +62,7 @@ func (p *copyProgress) at(files, bytes int64) {
 		}
 	}
 	if size > 0 {
-		p.bar.SetCurrent(min(bytes, size-1)) // always less than size, because the library removes a full progress bar
+		p.bar.SetCurrent(min(bytes, size-1)) // stay below 100%, because the library removes a full progress bar
 	}
 }
 

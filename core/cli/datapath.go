@@ -102,8 +102,8 @@ func reached(reach Reach, do deed) fanout.Do {
 	}
 }
 
-// endless returns an error if more machines are selected than --parallel allows. Commands that run until
-// interrupted need this check, because the extra machines would never get their turn.
+// endless returns an error if more machines are selected than --parallel allows. If a command runs until it is
+// interrupted, the machines beyond that limit would never get their turn.
 func endless(c *command.Call, what string, machines []fanout.Machine) error {
 	if n := c.Int("parallel"); !c.Bool("dry-run") && len(machines) > n {
 		return fault.Usagef("%s does not end by itself, so --parallel must be at least %d", what, len(machines)).

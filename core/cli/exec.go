@@ -202,9 +202,9 @@ func unread(err error) bool {
 	return errors.Is(err, agentclient.ErrOutput) && errors.Is(err, syscall.EPIPE)
 }
 
-// endUnread terminates the remote command after fleet's output pipe has been closed. It returns the exit code
-// that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE, because many programs ignore
-// SIGPIPE and rely on a write error, which the remote command would never get.
+// endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
+// that a shell would report for SIGPIPE. It sends SIGTERM, because many programs ignore SIGPIPE. Such programs
+// expect a write error instead, but the remote command's writes still succeed.
 func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
 	defer cancel()
@@ -325,7 +325,7 @@ type streams struct {
 }
 
 // attached connects this process's standard streams to a session, and converts the session's result to an exit
-// code. An interrupt is either forwarded to the command, or disconnects and leaves the command running.
+// code. On an interrupt, it either forwards the signal, or disconnects and leaves the command running.
 func attached(parent context.Context, o *fanout.One, t Target, with streams, run func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error)) error {
 	c := o.Call
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))

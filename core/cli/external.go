@@ -21,8 +21,8 @@ import (
 // only when the person runs that command. Help and completion never start it, because a script might ignore
 // arguments such as --help and make real changes.
 
-// externalCommands returns a command for each program fleet-NAME in the directories of path. It skips
-// relative directories, so that the working directory cannot add a command.
+// externalCommands returns a command for each fleet-NAME program on the given search path. It skips relative
+// directories, so that a file in the working directory cannot become a command.
 func externalCommands(path string) (found []*command.Command) {
 	for _, dir := range filepath.SplitList(path) {
 		if !filepath.IsAbs(dir) {

@@ -95,7 +95,7 @@ func onPath(reach Reach, check func(c *command.Call, path string) error, do file
 	}
 }
 
-// listAtMost is the maximum number of directory entries with --json, which holds all entries in memory.
+// listAtMost is the maximum number of directory entries that --json can list. They are all held in memory.
 const listAtMost = 1 << 20
 
 // sortAtMost limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
@@ -174,7 +174,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 	return g.write(screenOf(c))
 }
 
-// namesFile returns an error if the path is empty, because an empty path is the home directory.
+// namesFile rejects an empty path, which would refer to the home directory instead of a file.
 func namesFile(c *command.Call, path string) error {
 	if path == "" {
 		return fault.Usagef("%q: PATH is missing", c.Arg(0)).WithHint("usage: %s", c.Usage)

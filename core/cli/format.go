@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// clean makes text from another computer safe to print.
+// clean makes untrusted text safe to print.
 func clean(s string) string { return printable.Line(s) }
 
 // fit escapes control characters in s and shortens the result to n characters.

@@ -334,7 +334,7 @@ func (f *forwarding) trouble(err error) {
 	}
 }
 
-// follow stops forwarding when the session ends. Forwarding is not stopped while the machine is unreachable.
+// follow stops forwarding when the session ends. If the machine is unreachable, follow keeps waiting.
 func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCauseFunc) {
 	tick := time.NewTicker(sessionEvery)
 	defer tick.Stop()

@@ -16,7 +16,7 @@ type screen struct {
 	colour bool
 }
 
-// tableWidth is the smallest width of a table. On a narrower terminal, the lines wrap.
+// tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
 const tableWidth = 80
 
 // anyWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
@@ -57,8 +57,8 @@ func (s screen) paint(text string, sh shade) string {
 	return colours[sh] + text + "\x1b[0m"
 }
 
-// grid is a table. The flex field lists the columns that may be truncated. If the table is wider than the
-// screen, the widest of these columns is truncated first.
+// grid is a table. "flex" lists the columns that may be truncated. If the table is wider than the screen, the
+// widest of these columns is truncated first.
 type grid struct {
 	head []string
 	flex []int
@@ -68,7 +68,7 @@ type grid struct {
 	above []int
 }
 
-// follow makes t a continuation of the previous grid. It does nothing if previous is nil or has fewer columns.
+// follow makes t a continuation of the previous grid, unless that grid is nil or has fewer columns.
 func (t *grid) follow(previous *grid) {
 	if previous != nil && len(previous.head) >= len(t.head) {
 		t.head, t.above = previous.head, previous.widths(anyWidth)
@@ -83,7 +83,7 @@ func (t *grid) add(cells ...cell) {
 	t.rows = append(t.rows, cells)
 }
 
-// words returns cells without a color.
+// words converts strings to uncolored cells.
 func words(texts ...string) []cell {
 	out := make([]cell, len(texts))
 	for i, s := range texts {
@@ -123,7 +123,6 @@ func (t *grid) widths(limit int) []int {
 	return widths
 }
 
-// write prints the grid.
 func (t *grid) write(s screen) error {
 	widths := t.widths(s.width)
 	var b strings.Builder

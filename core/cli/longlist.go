@@ -15,8 +15,8 @@ const tableRows = 5000
 // document that Call.Print would print. After an error, the document is left unterminated, so that no program
 // mistakes a partial list for a complete one.
 type longList[T any] struct {
-	// head is the document for --json, with an empty array as its last field. It must be set before
-	// the first call of add or end.
+	// head is the enclosing document for --json. Its last field must be an empty array, into which the rows
+	// are inserted. Set head before calling add() or end().
 	head any
 
 	call        *command.Call

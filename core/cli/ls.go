@@ -125,7 +125,7 @@ func lifecycleWords(l wire.MachineLifecycle) string {
 	return l.State
 }
 
-// readinessWords returns the state, or the blockers of a blocked machine.
+// readinessWords summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
 func readinessWords(r wire.MachineReadiness) string {
 	if r.State == wire.Blocked && len(r.Blockers) > 0 {
 		return blockerWord(r.Blockers)

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Limits of a roomSorter, in bytes of JSON.
+// Size limits for the JSON rows that a roomSorter holds, in bytes.
 const (
 	sortInMemory = 4 << 20
 	sortInFile   = 8 << 30

@@ -65,7 +65,7 @@ func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 	return by, err
 }
 
-// link returns the link of a machine, or the zero value.
+// link returns a machine's link, or a zero Link if the machine has none.
 func (v listView) link(id string) operator.Link {
 	links, _ := v.links() // an error matters only for -o wide, where listViewOf has already reported it
 	return links[id]

@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	// rollWait is the default of --timeout.
+	// rollWait is the default value for --timeout.
 	rollWait = 15 * time.Minute
 	lookEach = time.Second
-	// drillBack is the extra time after --timeout that fleet allows for a drill to return to the old version.
+	// drillBack is how long fleet keeps waiting after --timeout while a drill switches back to the old
+	// version.
 	drillBack = 10 * time.Minute
 )
 
@@ -157,8 +158,8 @@ func checkMaterial(c *command.Call, kind string) error {
 	return nil
 }
 
-// resumes reports whether the command continues a running rotation instead of starting one. That is true with
-// --resume, and for fleet rotate url or ca without --to or --abort.
+// resumes reports whether the command continues a running rotation instead of starting one. --resume always
+// does. fleet rotate url and fleet rotate ca also do if neither --to nor --abort is given.
 func resumes(c *command.Call, kind string) bool {
 	return c.Bool("resume") || kind != wire.MaterialGate && !c.Bool("abort") && !c.IsSet("to")
 }

@@ -53,7 +53,7 @@ func onMux(ctx context.Context, c *command.Call, op string) (*wire.Mux, error) {
 	if s == nil || err != nil {
 		return none, err
 	}
-	// Unlike Call, AskAsIs does not replace an older server.
+	// Use AskAsIs, because Call would replace a server that runs an older version.
 	a, err := s.AskAsIs(ctx, mux.Hello{Op: op})
 	if err != nil {
 		return nil, err

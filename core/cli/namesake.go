@@ -41,8 +41,8 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []operator
 	return all
 }
 
-// String describes the machine. The account and the host come from the link, because the plane does not
-// know them.
+// String describes the machine. The account and host come from the local link, because the plane stores
+// neither.
 func (n Namesake) String() string {
 	where := ""
 	if n.Link != nil && n.Link.Account != "" {

@@ -88,7 +88,7 @@ command, or 255 if it did not run or fleet itself failed.`,
 		), OrderSpec.Flags()...)}
 }
 
-// usualExpiry is the default of --expires.
+// usualExpiry is the default value for --expires.
 const usualExpiry = 7 * 24 * time.Hour
 
 const orderIDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
@@ -144,8 +144,8 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 	return o, nil
 }
 
-// isForeignScript reports whether argv runs input as a shell script, and the script's first line has a byte
-// order mark or a CR line ending.
+// isForeignScript reports whether "input" is a shell script in Windows format. That is the case if argv starts
+// a shell and the first input line has a byte order mark or ends in CRLF.
 func isForeignScript(argv []string, input []byte) bool {
 	first := input[:bytes.IndexByte(input, '\n')+1]
 	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&

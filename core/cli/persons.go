@@ -84,7 +84,7 @@ func personAdd(ctx context.Context, c *command.Call) error {
 	return nil
 }
 
-// personNamed checks and returns the argument NAME.
+// personNamed validates and returns the NAME argument.
 func personNamed(c *command.Call) (string, error) {
 	if wire.CheckName(c.Arg(0)) != nil {
 		return "", fault.Usagef("%q: %s", clean(c.Arg(0)), wire.ErrName)
@@ -208,7 +208,7 @@ func personChange(do func(*planeclient.Client, context.Context, string) (wire.Pe
 	}
 }
 
-// sayChanged reports a change to a person, including any sessions, tokens and invitations that it revoked.
+// sayChanged prints the result of changing a person, including any revoked sessions, tokens and invitations.
 func sayChanged(c *command.Call, did wire.PersonChanged) error {
 	if c.WantsJSON() {
 		return c.Print(did)

@@ -124,7 +124,8 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 			Updates: c.String("updates"), Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
 }
 
-// sayConfigured prints where the SSH configuration comes from and which settings fleet ignores, if -v is set.
+// sayConfigured explains the SSH configuration if -v is set: where it comes from, and which settings fleet
+// ignores.
 func sayConfigured(c *command.Call, route *sshconfig.Chain) {
 	if !c.Bool("verbose") {
 		return
@@ -136,7 +137,7 @@ func sayConfigured(c *command.Call, route *sshconfig.Chain) {
 	}
 }
 
-// linked is the Target of a machine that has a link.
+// linked is a Target that connects to a machine over its SSH link.
 type linked struct {
 	server   *server
 	host     Host

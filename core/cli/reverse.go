@@ -69,8 +69,8 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 	return conn, nil
 }
 
-// reverse opens a listener on the machine, and forwards its connections in the background until the
-// context ends. It calls end() if the listener is lost for good.
+// reverse opens a listener on the machine, and forwards incoming connections in the background until the
+// context ends. It calls end() if the listener fails permanently.
 func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
 	l, err := f.client.Listen(ctx, s.listen)
 	if errors.Is(err, agentclient.ErrNoReverse) {

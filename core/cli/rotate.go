@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// rotateWait is the default of --timeout.
+// rotateWait is the default value for --timeout.
 const rotateWait = 5 * time.Minute
 
 // askAtOnce limits the number of concurrent rotation requests. The plane batches concurrent requests into one
@@ -124,8 +124,8 @@ func waits(m wire.Machine, asked *wire.Time) bool {
 	return m.Requests.Rotate != nil && m.Requests.Rotate.Equal(asked.Time)
 }
 
-// rotated returns the outcome for a machine that has rotated, or that did not have to rotate. In
-// the second case, the caller passes the reason.
+// rotated returns the outcome for a machine that has rotated or did not need to. "why" explains why no
+// rotation was needed, and is otherwise empty.
 func rotated(m wire.Machine, why string) fanout.Outcome {
 	words := fmt.Sprintf("generation %d", m.Credential.Generation)
 	if m.Credential.Kind == wire.KindMTLS {

@@ -21,7 +21,7 @@ const (
 	groupTools   = "Tools"
 )
 
-// onPlane calls f() with a client of the selected plane.
+// onPlane calls f() with a client for the selected plane.
 func onPlane(c *command.Call, f func(*planeclient.Client) error) error {
 	p, client, err := operator.Connect(c)
 	if err != nil {

@@ -44,8 +44,8 @@ func signing(c *command.Call, p *operator.Plane, client *planeclient.Client) {
 	})
 }
 
-// runHost runs fleet-host and returns its output. If fleet-host ran and failed, exit is its exit code
-// and err is nil.
+// runHost runs fleet-host and returns its output and exit code. A non-zero exit code is not returned as an
+// error.
 func runHost(ctx context.Context, in io.Reader, errOut io.Writer, args ...string) (out string, exit int, err error) {
 	program, err := mux.Executable()
 	if err != nil {

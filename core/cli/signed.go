@@ -198,9 +198,9 @@ func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotati
 	return s.sign(ctx, r, root, req)
 }
 
-// seen implements mover. In the first step of a URL rotation, it connects to the new URL, because the plane
-// waits for that connection. When the rotation is done, it saves the new URL. It uses only a URL that the
-// person has typed or signed, because connecting reveals the login session's token.
+// seen implements mover. In the first step of a URL rotation, seen connects to the new URL, because the plane
+// waits for that connection. When the rotation is done, seen saves the new URL. Connecting reveals the login
+// session's token, so the URL must be one that the person has typed or signed.
 func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	if s.what != wire.MaterialURL {
 		return
@@ -253,7 +253,8 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 	return err
 }
 
-// same reports whether the URLs a and b are equal or, for root certificates, whether bundle a contains root b.
+// same compares two values of the given kind. URLs must be equal. For root certificates, the bundle "a" must
+// contain the certificate "b".
 func same(kind, a, b string) bool {
 	if kind == wire.MaterialTrust {
 		return planeclient.HasRoot(a, b)

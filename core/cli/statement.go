@@ -18,9 +18,9 @@ import (
 
 // This file creates the signed statements that announce a plane's new URL or root certificate.
 //
-// Invariant: a compromised plane cannot obtain a signature that would harm another plane, or that would harm
-// this plane after its recovery. The plane supplies two parts of a statement: the version, and the plane URLs
-// that the statement applies to. fleet therefore checks both before signing.
+// Invariant: a compromised plane cannot obtain a signature that is harmful to other planes, or that stays
+// harmful after the compromise has ended. The plane supplies two parts of a statement: the version, and the
+// plane URLs that the statement applies to. fleet therefore checks both before signing.
 
 func alsoFlag() ufcli.Flag {
 	return &ufcli.StringSliceFlag{Name: "also", Usage: "another `URL` of this plane that fleet does not know yet; can be repeated"}

@@ -61,7 +61,7 @@ func (s *modeTracker) track(b byte) {
 	s.sequence = s.sequence[:0]
 }
 
-// defaultOfMode returns 'h' (set) if the mode is on by default, and 'l' (reset) otherwise.
+// defaultOfMode returns 'h' (set) if the mode is enabled by default, and 'l' (reset) otherwise.
 func defaultOfMode(mode string) byte {
 	if mode == cursorMode {
 		return 'h'

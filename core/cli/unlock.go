@@ -99,8 +99,7 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", clean(text))
 }
 
-// fleet warns about keys that were added within this period before a person was locked, because a thief may
-// have added them.
+// suspicious is the period before a lock in which a thief may have added keys. fleet warns about such keys.
 const suspicious = 24 * time.Hour
 
 // showKeysLeft lists the keys that remain after an unlock. For each key that was added shortly before the

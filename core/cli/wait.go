@@ -169,7 +169,7 @@ func (r *rows) row(ctx context.Context, id string) (wire.Machine, error) {
 	if m, ok := r.by[id]; ok {
 		return m, nil
 	}
-	return r.plane.Machine(ctx, id) // the machine is not in the list any more, because it was deleted or its labels have changed
+	return r.plane.Machine(ctx, id) // not in the list: the machine was deleted or its labels changed
 }
 
 // await polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.

@@ -1,3 +1,3 @@
-// Package clitest has only tests. They run the real programs fleet and planed with the scripts in
-// testdata/script, which read like a terminal session.
+// Package clitest contains only tests. The scripts in testdata/script read like terminal sessions, and run
+// against the real fleet and planed programs.
 package clitest

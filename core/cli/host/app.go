@@ -1,6 +1,6 @@
-// Package host is the program fleet-host. It runs the commands that need SSH or plugins, and the server
-// that shares SSH connections. fleet-front starts it and passes the command line on, as git starts its
-// helpers. People never start it themselves.
+// Package host implements the fleet-host program, which runs the commands that need SSH or plugins. It also
+// runs the server that shares SSH connections. People never start fleet-host directly: fleet-front starts it
+// and passes on the command line, as git does with its helpers.
 //
 // The names, flags and help texts of the commands are in package cli. A command that needs neither SSH nor
 // plugins is also implemented there.
@@ -35,11 +35,11 @@ func Main(args []string, std command.IO, b Build) int {
 	return app.Main(args, std)
 }
 
-// function runs one command.
+// function is the implementation of a command.
 type function func(ctx context.Context, e *env, c *command.Call) error
 
-// functions maps the full name of each command that needs SSH or plugins to its function. The
-// commands themselves are in cli.Commands, without a function.
+// functions holds the implementations of the commands that need SSH or plugins, keyed by full command name.
+// cli.Commands declares these commands.
 var functions = map[string]function{
 	"login": runLogin, "test": runTest, "approve": runApprove, "deny": runDeny,
 	"trust": runTrust, "trust ls": runTrustList, "trust rm": runTrustRemove,

@@ -32,8 +32,8 @@ func runDeny(ctx context.Context, e *env, c *command.Call) error {
 	})
 }
 
-// typedCode returns the CODE argument in normalized form. It rejects a malformed code locally, because the
-// plane would count it as a wrong guess.
+// typedCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
+// plane does not count it as a wrong guess.
 func typedCode(c *command.Call) (string, error) {
 	code, ok := wire.NormalCode(c.Arg(0))
 	if !ok {
@@ -90,7 +90,7 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 		did, err = client.Approve(ctx, req)
 	}
 	if err == nil {
-		// A machine without a name suggests its host name with its first check.
+		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, client, cli.KnownLinks(p), asker(c, func() {})}
 		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)

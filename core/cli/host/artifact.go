@@ -123,7 +123,7 @@ func runArtifactBuild(ctx context.Context, b Build, c *command.Call) error {
 
 const schemaBuilt = "fleet.artifact-built/v1"
 
-// builtDoc is fleet.artifact-built/v1.
+// builtDoc is the JSON document with the schema fleet.artifact-built/v1.
 type builtDoc struct {
 	Schema   string `json:"schema"`
 	ID       string `json:"id"`
@@ -134,8 +134,8 @@ type builtDoc struct {
 // workstations.
 func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 
-// lockAndLink creates the links and the lock file of the first-party plugins in dir, adds the
-// vendors' plugins to the lock, and returns the links.
+// lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the
+// vendor plugins to the lock file, and returns the links.
 func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, ask describes) (map[string]string, error) {
 	if err := firstparty.Lock(dir, version, onMachine); err != nil {
 		return nil, err
@@ -176,12 +176,12 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	return links, nil
 }
 
-// describes is a function that runs a plugin and returns its description and the SHA-256 of its file.
+// describes is a function that runs a plugin. It returns the plugin's description and SHA-256 hash.
 type describes func(ctx context.Context, path string) (sdk.Description, string, error)
 
-// describeVendor returns the lock entry of a vendor's plugin. "content" is the plugin file that goes into
-// the artifact. describeVendor runs the plugin, with time and output limits, to get its description. A
-// plugin for another platform cannot run here, so its description must be in a file beside it.
+// describeVendor returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To
+// get the description, describeVendor runs the plugin with time and output limits. If the plugin is built for
+// another platform, the description is read from PATH.describe.json instead.
 func describeVendor(ctx context.Context, ask describes, path, platform string, content []byte) (lock.Entry, error) {
 	hash := sha256.Sum256(content)
 	e := lock.Entry{File: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// askHostKey returns the function that shows a host key and its evidence, and asks the person to
-// confirm it. As in ssh, only "yes" or the key's fingerprint confirms a key (R2).
+// askHostKey returns a function that asks the person to confirm a host key. The prompt shows the key and any
+// evidence for it. As in ssh, the person must answer "yes" or enter the key's fingerprint (R2).
 func askHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
 		what := ""
@@ -25,7 +25,7 @@ func askHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		}
 		c.Stderr.Printf("Compare it with the key on the host. Is it right (yes/no/fingerprint)? ")
 		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
-			words := strings.Fields(lines.Text()) // a person can paste the whole line of ssh-keygen -l
+			words := strings.Fields(lines.Text()) // the person may paste a whole line of ssh-keygen -l output
 			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
 			switch answer := strings.ToLower(strings.Join(words, " ")); {
 			case answer == "" || answer == "n" || answer == "no":

@@ -19,11 +19,11 @@ import (
 
 const schemaBundle = "fleet.artifact-bundle/v1"
 
-// bundleDoc is fleet.artifact-bundle/v1.
+// bundleDoc is the JSON document with the schema fleet.artifact-bundle/v1.
 type bundleDoc struct {
 	Schema  string `json:"schema"`
 	File    string `json:"file"`
-	SHA256  string `json:"sha256"` // of the file
+	SHA256  string `json:"sha256"` // hash of the bundle file
 	Version string `json:"version"`
 	OS      string `json:"os"`
 	Arch    string `json:"arch"`
@@ -85,9 +85,9 @@ func bundleSigners(c *command.Call, p *operator.Plane) (artifact.Signers, error)
 	return artifact.ParseSigners(keys)
 }
 
-// currentPin returns the pin of the plane's root, or "" if the plane has a public certificate. After
-// a rotation, this computer trusts several roots. currentPin then connects to the plane to find out
-// which of them the plane uses.
+// currentPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted
+// certificate. If this computer trusts several roots, as it does after a rotation, currentPin connects to the
+// plane to find out which one is in use.
 func currentPin(ctx context.Context, url, rootsPEM string) (_ string, err error) {
 	var pins []string
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil; block, rest = pem.Decode(rest) {

@@ -26,9 +26,9 @@ type byCode struct {
 	got    wire.EnrollPollAnswer
 }
 
-// withoutSession returns the selected plane for an install by code. This works only if fleet can
-// prompt and if nothing but the login session is missing. Otherwise withoutSession returns the
-// given error, which explains why there is no login session.
+// withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved
+// with a code. "was" is the error from the attempt to connect normally. It is returned unchanged if fleet
+// cannot prompt, or if the problem is anything other than a missing login.
 func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
 	if f == nil || f.Code != wire.CodeLoginRequired || c.String("token-file") != "" || !c.Interactive() {

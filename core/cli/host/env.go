@@ -26,7 +26,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// env holds the objects that all commands of fleet-host need.
+// env holds the dependencies that fleet-host's commands share.
 type env struct {
 	build    Build
 	call     *command.Call
@@ -166,7 +166,7 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return d.token, nil
 }
 
-// plane returns the selected plane, and a client with the login session.
+// plane returns the selected plane and an authenticated client for it.
 func (e *env) plane() (*operator.Plane, *planeclient.Client, error) { return operator.Connect(e.call) }
 
 func (e *env) sshFlags() sshconfig.Flags { return operator.SSHOptions(e.call) }

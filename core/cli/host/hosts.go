@@ -32,7 +32,7 @@ const (
 func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	var out []install.Options
 	var mistakes []string
-	hosts, names := map[string]int{}, map[string]int{} // the values are line numbers
+	hosts, names := map[string]int{}, map[string]int{} // line number at which each host and name was seen
 	s := bufio.NewScanner(textfile.NewReader(r))
 	n := 1
 	bad := func(err error) {
@@ -109,8 +109,8 @@ func checkHost(word string) error {
 	return nil
 }
 
-// hostWords splits a line at white space, and removes quotes and the comment. A backslash is an
-// ordinary character, as in DOMAIN\name@host.
+// hostWords splits a line at white space, and strips quotes and any trailing comment. Backslashes are kept,
+// because they appear in names such as DOMAIN\name@host.
 func hostWords(line string) (words []string, err error) {
 	var word strings.Builder
 	var quote, last rune
@@ -140,8 +140,8 @@ func hostWords(line string) (words []string, err error) {
 	return words, nil
 }
 
-// setHostOption applies a word that follows the host. Letter case matters only in values and in the
-// keys of labels.
+// setHostOption applies one KEY=VALUE option from the hosts file. Option names are case-insensitive. Values
+// and label keys are case-sensitive.
 func setHostOption(o *install.Options, word string) error {
 	k, v, ok := strings.Cut(word, "=")
 	kind, label, _ := strings.Cut(k, ".")

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// manyHosts describes an install for package fanout.
+// manyHosts tells package fanout how to run fleet install --hosts.
 var manyHosts = fanout.Spec{Does: "install", Previews: true}
 
 // hostsRun holds the state of one `fleet install --hosts` run.
@@ -126,7 +126,7 @@ func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldCh
 	return name, labels
 }
 
-// changeWords lists the changes after an introduction. It returns "" if there are none.
+// changeWords formats the changes as a list that starts with "intro". It returns "" if there are no changes.
 func changeWords(intro string, changes []wire.FieldChange) string {
 	var b strings.Builder
 	for _, c := range changes {

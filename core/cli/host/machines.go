@@ -29,12 +29,11 @@ func runRollback(ctx context.Context, e *env, c *command.Call) error {
 	return onMachines(ctx, e, c, cli.RollbackSpec, "rolled back", (*install.Env).Rollback)
 }
 
-// deferredEvery is how often fleet retries an update that waits for sessions.
+// deferredEvery is how often fleet retries an update that is deferred because sessions are running.
 const deferredEvery = 3 * time.Second
 
-// whenIdle calls do() to update a machine. With --wait, it calls do() again as long as running
-// sessions defer the update. While it waits, it prints only one line with the reason, and not the
-// steps of each attempt.
+// whenIdle calls do() to update a machine. With --wait, it retries while the update is deferred because of
+// running sessions. It prints the reason for waiting once, and hides the steps of the retries.
 func whenIdle(ctx context.Context, c *command.Call, in *install.Env, do func(context.Context) (*wire.Install, error)) (*wire.Install, error) {
 	if !c.Bool("wait") {
 		return do(ctx)
@@ -107,7 +106,7 @@ func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, 
 		if err != nil {
 			return fanout.Outcome{Document: doc}, err
 		}
-		if a := doc.Artifact; a != nil && a.Version == "" { // the result of a rollback does not contain the version, but the plane knows it
+		if a := doc.Artifact; a != nil && a.Version == "" { // a rollback does not report the version, so ask the plane
 			if m, err := client.Machine(ctx, o.ID); err == nil {
 				a.Version = m.Agent.Version
 			}
@@ -161,8 +160,8 @@ func runLink(ctx context.Context, e *env, c *command.Call) error {
 	})
 }
 
-// attachedElsewhere returns the machine's active shared connections whose destination differs from the one
-// in l.
+// attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
+// destination.
 func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -183,7 +182,7 @@ func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []
 	})
 }
 
-// linkDoc is fleet.link/v1.
+// linkDoc is the JSON document with the schema fleet.link/v1.
 type linkDoc struct {
 	Schema string `json:"schema"`
 	operator.Link

@@ -71,9 +71,9 @@ type submitter struct {
 	env      *env
 	plane    *operator.Plane
 	client   *planeclient.Client
-	order    *wire.Order // without the fields that depend on the machine
+	order    *wire.Order // template; the machine-specific fields are empty
 	key      orderKey
-	slots    chan struct{} // one element for each order that is being submitted; see submitAtOnce
+	slots    chan struct{} // semaphore that limits concurrent submissions to submitAtOnce
 	count    int           // the number of machines
 	identity func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error)
 }
@@ -172,9 +172,8 @@ func (s *submitter) submit(ctx context.Context, at *fanout.One) (wire.OrderRecor
 		return none, err
 	}
 	got, err := s.client.SubmitOrder(ctx, sealed)
-	// Record the order's command even if the answer was lost, because the plane may have accepted the
-	// order. Record nothing after a refusal: that could overwrite the command of an existing order with the
-	// same ID.
+	// Record the order's command even if the response was lost, because the plane may have accepted the order.
+	// Do not record it if the plane refused, because an existing order may have the same ID.
 	lost := err != nil && fault.Of(err).Exit == fault.Unreachable
 	if err == nil || lost && s.plane.Submitted(o.Machine, o.ID) == nil {
 		if err := s.plane.KeepSubmitted(o.Machine, operator.Submitted{ID: o.ID, Argv: o.Argv}); err != nil {
@@ -272,9 +271,8 @@ type orderKey struct {
 	since  time.Time
 }
 
-// keyFor is how long orderKey uses one connection to the ssh-agent. After that, it opens a new one,
-// because such a connection has a deadline, and signing the orders for many machines can take
-// longer.
+// keyFor is how long orderKey uses a connection to the ssh-agent before reconnecting. Each connection has a
+// deadline, which could otherwise expire while fleet signs orders for many machines.
 const keyFor = 30 * time.Second
 
 func (k *orderKey) sign(at *fanout.One, text []byte) ([]byte, error) {
@@ -288,7 +286,7 @@ func (k *orderKey) sign(at *fanout.One, text []byte) ([]byte, error) {
 	}
 	if strings.HasPrefix(k.signer.PublicKey().Type(), "sk-") {
 		at.Notef("touch your security key to sign the order for %s", at.Label())
-		defer k.drop() // reconnect for the next order, because waiting for the touch may use up the deadline
+		defer k.drop() // reconnect for the next order, because the person may be slow to touch the key
 	}
 	return artifact.Sign(text, k.signer, wire.NamespaceOrder)
 }
@@ -298,8 +296,8 @@ func (k *orderKey) open() error {
 	if err != nil {
 		return err
 	}
-	// Do not fall back to one of the person's other keys. The machine may not accept it, and the person
-	// would learn this only when the machine fetches the order.
+	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
+	// only when the machine fetches the order.
 	if fp := k.plane.Key(); k.file == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).

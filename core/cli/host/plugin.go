@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// catalogToChange returns the person's plugins or, with --system, those of all users.
+// catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
 func catalogToChange(b Build, c *command.Call) (*catalog.Catalog, error) {
 	if !c.Bool("system") {
 		e, err := newEnv(b, c)
@@ -86,7 +86,7 @@ func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
 	return err
 }
 
-// pluginPath resolves the command's argument, a path or a plugin name, to a file.
+// pluginPath returns the plugin's file. The command's argument can be a path or a plugin name.
 func pluginPath(e *env) (path string, found *catalog.Found, err error) {
 	what := e.call.Arg(0)
 	if strings.ContainsRune(what, filepath.Separator) {

@@ -106,7 +106,7 @@ func jumpHosts() (catalog.Hops, error) {
 	return h, nil
 }
 
-// relay returns the proxy command that runs this program.
+// relay returns an SSH ProxyCommand that connects to the host and port through this program.
 func relay(host string, port int) string {
 	self, err := os.Executable()
 	if err != nil {

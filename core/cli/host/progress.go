@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// progress prints one line for each step on standard error. On a terminal, it also shows a progress
-// bar for an upload, or a spinner for other steps, on the last line. It removes this line before it
-// prints anything else, so that the remaining text is the same on a terminal and in a file.
+// progress prints one line for each step on standard error. On a terminal, the last line also shows a progress
+// bar during uploads and a spinner during other steps. The bar or spinner is erased before anything else is
+// printed, so the final output is the same on a terminal and in a file.
 type progress struct {
 	w        *command.Text
 	quiet    bool
@@ -31,8 +31,7 @@ type progress struct {
 	text    *atomic.Value // text of the spinner; nil if there is a progress bar
 }
 
-// patience is the time from the start of a step until its spinner appears. A shorter step has no
-// spinner.
+// patience is how long a step must run before its spinner appears.
 const patience = 200 * time.Millisecond
 
 // maxText is the maximum number of characters beside a spinner, so that the line fits into 80 columns.
@@ -42,8 +41,8 @@ func newProgress(c *command.Call) *progress {
 	return &progress{w: c.Stderr, quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), c.Bool("verbose"))}
 }
 
-// moves reports whether to show a progress line. With -v, there is none, because other messages
-// would break it.
+// moves reports whether to show an animated progress line. -v disables the line, because verbose messages
+// would garble it.
 func moves(w any, term string, verbose bool) bool {
 	return command.IsTerminal(w) && term != "dumb" && !verbose
 }
@@ -84,7 +83,7 @@ func (p *progress) notice(format string, args ...any) {
 	t = time.AfterFunc(patience, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.pending == t { // no other step has begun, and the line was not removed
+		if p.pending == t { // the timer has not been replaced or canceled
 			p.spin(text)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {
-	socket string   // the socket of this process
+	socket string   // path of the socket on which this process listens
 	own    []string // the result of ours() for this process
 	planes planeclient.Connections
 }
@@ -31,10 +31,9 @@ func (r *commands) run(ctx context.Context, c *server.Call) int {
 	return cli.RunFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 
-// ours returns the variables that libraries read directly from the environment of a process, and
-// the time at which this computer's time zone was last set. fleet-host runs a command only if the
-// result is the same for the client's environment and for its own. Otherwise the output could
-// differ from that of fleet-front in the client's environment.
+// ours returns the process-wide settings that can affect a command's output: the environment variables that
+// libraries read directly, and the modification time of /etc/localtime. fleet-host runs a command for a client
+// only if these settings are the same for both processes.
 func ours(environ []string) (out []string) {
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")

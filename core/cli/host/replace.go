@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// question prints the given lines and waits for a yes or no answer to the last one.
+// question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
 type question func(ctx context.Context, lines ...string) (bool, error)
 
 // asker returns a function that calls pause() and then prompts the person. It returns nil if the
@@ -37,11 +37,11 @@ type replacer struct {
 	plane  *operator.Plane
 	client *planeclient.Client
 	links  []operator.Link // read before the install, because the install overwrites the old link
-	ask    question        // can be nil
+	ask    question        // nil if fleet must not prompt
 }
 
-// settle deletes a predecessor of m if the person agrees, and reports all other machines with the same
-// name.
+// settle handles the other machines that have m's name. If m replaces one of them, settle deletes that machine
+// with the person's consent. It prints a note about the rest.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range cli.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := precedes(old, m, o)

@@ -22,9 +22,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// signStatementCommand returns the command that signs a statement about the URL or the root
-// certificate of the plane. fleet-front runs this command. The command refuses to sign anything
-// else.
+// signStatementCommand returns a hidden command for use by fleet-front. The command signs a statement about
+// the plane's URL or root certificate, and rejects any other input.
 func signStatementCommand(b Build) *command.Command {
 	return &command.Command{
 		Name: "sign-statement", Summary: "sign a statement about the plane on standard input", Hidden: true,
@@ -70,9 +69,8 @@ func signStatementCommand(b Build) *command.Command {
 	}
 }
 
-// signChangeCommand returns the command that signs a request to change permissions at the plane, and prints
-// the value of wire.HeaderSignature. fleet-front runs this command. The command refuses to sign anything
-// else.
+// signChangeCommand returns a hidden command for use by fleet-front. The command signs a request to change
+// permissions at the plane, and prints the value for wire.HeaderSignature. It rejects any other input.
 func signChangeCommand(b Build) *command.Command {
 	return &command.Command{
 		Name: "sign-change", Args: "METHOD PATH SHA256 NONCE", Summary: "sign a request to the plane", Hidden: true, Min: 4, Max: 4,
@@ -108,7 +106,7 @@ func signChangeCommand(b Build) *command.Command {
 
 func unprintable(r rune) bool { return r <= ' ' || r > '~' }
 
-// changeKey returns the key that signs changes at a plane: a security key if touch is true, and otherwise
+// changeKey returns the key for signing permission changes: a security key if "touch" is set, and otherwise
 // the login key.
 func (e *env) changeKey(p *operator.Plane, touch bool) (ssh.Signer, func(), error) {
 	if touch {

@@ -18,8 +18,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// onAgentd runs an agentd command on every selected machine. read() turns its output into an outcome. If
-// the command removes a key from several machines, it is not an error if some of them lack the key.
+// onAgentd runs an agentd command on every selected machine. read() converts the command's output to an
+// outcome. When a key is removed from several machines, a machine that lacks the key is not reported as
+// failed.
 func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in []byte, args []string, read func(out []byte) (fanout.Outcome, error), table func([]fanout.Done) error) error {
 	sel, err := spec.Parse(c)
 	if err != nil {

@@ -15,16 +15,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// touching is a plane client that asks the person to touch their security key if the plane requires that to
-// admit a machine.
+// touching wraps a plane client to support planes that require a security key for admitting machines.
 type touching struct {
 	*planeclient.Client
 	env   *env
 	plane *operator.Plane
 }
 
-// Admit admits an installation. If the plane requires it, the person has to touch their security
-// key.
+// Admit admits an installation. If the plane demands a security key, Admit asks the person to touch the key
+// and retries.
 func (t touching) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	a, err := t.Client.Admit(ctx, r)
 	if !wantsTouch(err) {
@@ -41,8 +40,8 @@ func wantsTouch(err error) bool {
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
 
-// securityKey returns a security key in the ssh-agent: the login key if it is one, or else the only
-// security key that is loaded. done() closes the connection to the ssh-agent.
+// securityKey selects a security key from the ssh-agent, preferring the login key. Otherwise, exactly one
+// security key must be loaded. done() closes the connection to the ssh-agent.
 func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err error) {
 	held, done, err := e.heldKeys()
 	var keys []ssh.Signer
