@@ -210,7 +210,7 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	w.startPlane()
 	o := w.elsewhere()
 
-	w.fails(9, "touch of your security key", w.installArgs(h, "dana", "box")...)
+	w.fails(9, "touch a security key", w.installArgs(h, "dana", "box")...)
 	if n := len(w.machines()); n != 0 {
 		t.Fatalf("%d machines were admitted without a touch", n)
 	}

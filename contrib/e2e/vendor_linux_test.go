@@ -27,7 +27,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		t.Fatalf("cannot build the template: %v: %s", err, out)
 	}
 	acme := filepath.Join(w.dir, "fleet-service-acme")
-	w.fails(0, "has started no service", "plugin", "test", acme)
+	w.fails(0, "did not start a service", "plugin", "test", acme)
 	w.must("fleet", "plugin", "test", acme, "--host", "dana@"+h.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h))
 
 	t.Run("a plugin that starts nothing", func(t *testing.T) {

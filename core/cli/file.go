@@ -128,7 +128,7 @@ func fileLs(ctx context.Context, c *command.Call, m fanout.Machine, a *agentclie
 		all = append(all, i)
 		memory += 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag) + len(i.User) + len(i.Group)
 		if len(all) > listAtMost || memory > listBytes {
-			return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or very long ones", listAtMost).WithHint("use --jsonl")
+			return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
 		}
 		if c.Bool("json") || len(all) < sortAtMost && memory < sortBytes {
 			return nil

@@ -127,7 +127,7 @@ func updateWords(u wire.MuxUpdate) string {
 		wire.UpdateDeferred:  "the update from %s to %s is deferred",
 		wire.UpdateRunning:   "is being updated from %s%.0s",
 		wire.UpdateDone:      "was updated from %s to %s",
-		wire.UpdateHeld:      "runs %s; %s failed there or was rolled back, so only fleet update or fleet install installs it again",
+		wire.UpdateHeld:      "runs %s; %s failed there or was rolled back; use fleet update or fleet install to retry it",
 		wire.UpdateFailed:    "cannot be updated from %s to %s",
 	}[u.State]
 	if words == "" {

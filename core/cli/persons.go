@@ -226,13 +226,13 @@ func sayChanged(c *command.Call, did wire.PersonChanged) error {
 		c.Notef("ended tokens: %s", strings.Join(did.Tokens, ", "))
 	}
 	if did.Invitations > 0 {
-		c.Notef("invalid invitations: %d", did.Invitations)
+		c.Notef("revoked invitations: %d", did.Invitations)
 	}
 	if did.Orders > 0 {
 		c.Notef("cancelled orders: %d", did.Orders)
 	}
 	for _, s := range did.SignerOn {
-		c.Notef("%s still accepts orders that the key %s signed; to change that:\n  fleet signers rm %[3]s --key %[2]s", shown(s.Name, s.Machine), s.Key, command.Quote(shown(s.Name, s.Machine)))
+		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", shown(s.Name, s.Machine), s.Key, command.Quote(shown(s.Name, s.Machine)))
 	}
 	if did.MoreSignerOn > 0 {
 		c.Notef("%d more machines accept orders that were signed with these keys; fleet signers ls lists the keys of a machine", did.MoreSignerOn)

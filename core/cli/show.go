@@ -100,7 +100,7 @@ func describe(out *command.Text, m wire.Machine) error {
 		row("agent", "%s", words)
 	}
 	if at := m.Agent.CheckURL; at != "" {
-		row("checks", "sent to %s, as the machine reported", at)
+		row("checks", "sent to %s, according to the machine", at)
 	}
 	if m.Agent.Proxy {
 		row("proxy", "in use; for its address, run: fleet proxy show %s", m.ID)

@@ -43,7 +43,7 @@ func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient
 	options, asked := sshOptions(t), c.Bool("forward-agent")
 	switch {
 	case asked && options.Agent == "":
-		return nil, fault.Usagef("-A needs an ssh-agent, but SSH_AUTH_SOCK and IdentityAgent name none").WithHint(`eval "$(ssh-agent)" && ssh-add`)
+		return nil, fault.Usagef("-A needs an ssh-agent, but neither SSH_AUTH_SOCK nor IdentityAgent specifies one").WithHint(`eval "$(ssh-agent)" && ssh-add`)
 	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
 		return func() {}, nil
 	}

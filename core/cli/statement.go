@@ -81,7 +81,7 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but the highest version that fleet can sign at this time is %d", st.Version, most).
-			WithHint("check the clock of this computer, and try again in a minute; if the plane still asks for such a version, it may have been taken over")
+			WithHint("check the clock of this computer, and try again in a minute; if the error persists, the plane may have been taken over")
 	}
 	known, err := s.known.URLs()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// prepare checks that a command line is complete, and returns its call.
+// prepare checks that all required arguments and flags are present, and builds the Call.
 func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, error) {
 	leaf := inv.leaf
 	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
@@ -35,7 +35,8 @@ func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, erro
 	return c, nil
 }
 
-// call reads the flags, the environment and the configuration. The command line can be incomplete.
+// call builds a Call from the flags, the environment and the configuration. Unlike prepare, it accepts an
+// incomplete command line.
 func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) {
 	var config map[string]string
 	if a.Config != nil && (inv.leaf == nil || !inv.leaf.NoConfig) {
@@ -61,7 +62,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 	return call, nil
 }
 
-// Typed reports whether the command line itself sets a flag. name is the first name of the flag.
+// Typed reports whether a flag was given on the command line. Pass the flag's primary name, not an alias.
 func (c *Call) Typed(name string) bool {
 	return slices.ContainsFunc(c.line.normal, func(f string) bool { return strings.HasPrefix(f+"=", "--"+name+"=") })
 }

@@ -1,9 +1,9 @@
-// Package command turns a table of commands into a program. It is the only package that runs
-// urfave/cli, and works around its traps: flags can come before or after arguments, `--` ends the
-// flags, slice flags do not split at commas, and the library never exits the process. This package
-// alone turns errors into text and exit codes.
+// Package command turns a table of commands into a program, and turns errors into messages and exit codes. It
+// is the only package that drives urfave/cli, and it corrects that library's surprising behavior: flags can
+// come before or after arguments, `--` ends the flags, slice flags do not split at commas, and the library
+// never exits the process.
 //
-// It does not know what the commands do.
+// The package does not know what the commands do.
 package command
 
 import (
@@ -42,9 +42,9 @@ type App struct {
 	// Config, if set, returns values from the configuration by flag name. A value is used only if
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)
-	// External, if set, returns commands that other programs implement. It is called only for help,
-	// completion and unknown commands. For such a command, only the flags before its name are parsed.
-	// Call.Args holds every word except the name, including those flags.
+	// External, if set, returns commands that other programs implement. It is called only for help, completion
+	// and unknown commands. Only the flags before an external command's name are parsed. The command receives
+	// those flags in Call.Args, followed by all words after its name.
 	External func() []*Command
 }
 
@@ -69,21 +69,21 @@ type Command struct {
 	Help    string // the paragraphs after the summary
 	Flags   []cli.Flag
 	Min     int // the minimum number of arguments
-	Max     int // the maximum number of arguments; negative: no limit
+	Max     int // the maximum number of arguments, or -1 for no limit
 	Rest    Rest
 	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a
 	// machine name. If one of these flags is set, no argument is allowed before `--`. The field applies
 	// only to RestRequired.
 	Instead []cli.Flag
 	Sub     []*Command
-	// Verbs are subcommands of a command that can also run without one. If the first argument is the
-	// name of a verb, it always selects that verb. A verb has its own flags.
+	// Verbs are optional subcommands: unlike with Sub, the parent command can also run on its own. If the
+	// first argument is the name of a verb, it always selects that verb. A verb has its own flags.
 	Verbs  []*Command
-	Hidden bool // help does not list it
+	Hidden bool // omit the command from the help
 
 	Run func(ctx context.Context, c *Call) error
-	// Raw replaces Run for a command whose arguments another program parses. "args" holds all words after
-	// the command's name.
+	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the
+	// command's name.
 	Raw func(ctx context.Context, io IO, args []string) int
 	// NoConfig skips the configuration, for a command that must work even if the
 	// configuration is invalid.
@@ -135,7 +135,7 @@ type Call struct {
 	Getenv func(string) string
 	// Signals relays signals of the process, like IO.Signals.
 	Signals func(c chan<- os.Signal, sig ...os.Signal) (stop func())
-	// Typing is IO.Typing.
+	// Typing is called when the command begins to relay keystrokes. It can be nil.
 	Typing func()
 
 	Args  []string // the arguments without flags
@@ -162,7 +162,7 @@ func (c *Call) Without(flag string) []string {
 			continue
 		}
 		switch {
-		case valued && isBool(lookup(c.line.flags, name)): // a boolean flag must keep its value in the same word, because the next word would be an argument
+		case valued && isBool(lookup(c.line.flags, name)): // keep --flag=value together, or the value would be parsed as an argument
 			words = append(words, f)
 			continue
 		case len(name) == 1:
@@ -177,11 +177,11 @@ func (c *Call) Without(flag string) []string {
 	return words
 }
 
-// Given reports whether the command line or the environment sets the flag. It ignores a value from
-// the configuration, because that applies to all commands.
+// Given reports whether the command line or the environment sets the flag. Configuration values are ignored,
+// because they are defaults for all commands.
 func (c *Call) Given(name string) bool { return c.IsSet(name) && !c.config[name] }
 
-// Arg returns argument i, or "".
+// Arg returns argument i, or "" if there is no such argument.
 func (c *Call) Arg(i int) string {
 	if i < len(c.Args) {
 		return c.Args[i]
@@ -209,9 +209,9 @@ func (c *Call) WantsJSON() bool { return c.Bool("json") || c.Bool("jsonl") }
 // IsTerminal reports whether the stream is a terminal.
 func IsTerminal(stream any) bool { return TerminalWidth(stream) > 0 }
 
-// TerminalWidth returns the width of the terminal that the stream belongs to, in columns. For a
-// terminal, it returns at least 1, and for any other stream 0. If the terminal belongs to another
-// process, the stream must have a method TerminalWidth that returns the width.
+// TerminalWidth returns a terminal's width in columns, which is at least 1. It returns 0 if the stream is not
+// a terminal. A stream that writes to another process's terminal can report the width through its own
+// TerminalWidth method.
 func TerminalWidth(stream any) int {
 	if t, ok := stream.(*Text); ok {
 		stream = t.Raw()
@@ -258,7 +258,7 @@ func (c *Call) Notef(format string, args ...any) {
 	io.WriteString(c.Stderr.w, Sprintf(format, args...)+"\n")
 }
 
-// JSONFlags returns the flag --json. If lines is true, it also returns --jsonl.
+// JSONFlags returns the --json flag, plus the --jsonl flag if "lines" is true.
 func JSONFlags(lines bool) []cli.Flag {
 	f := []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print one JSON document"}}
 	if lines {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// This file finds the words that can continue a command line. The table of commands is the only source:
-// completion works for a new command or flag without extra code.
+// This file implements shell completion. Command and flag names come from the command table, so new ones are
+// completed without extra code.
 //
 // The invariants:
 //
@@ -40,7 +40,7 @@ type Candidate struct{ Word, Description string }
 type Slot struct {
 	Command string // the full name of the command, such as "file cat"
 	Flag    string // the flag whose value is being completed; empty for an argument
-	Name    string // the name of the value in the help, such as MACHINE or MACHINE…|SELECTOR
+	Name    string // the value's placeholder in the help, such as MACHINE or MACHINE…|SELECTOR
 	Word    string // the text that the person has typed so far
 }
 
@@ -50,8 +50,8 @@ func (s Slot) Takes(names ...string) bool {
 	return slices.ContainsFunc(strings.Split(plain, "|"), func(n string) bool { return slices.Contains(names, n) })
 }
 
-// Completer finds the candidates that cannot be derived from the command table. Both functions can be nil.
-// They can return candidates that do not start with the typed text.
+// Completer finds the candidates that cannot be derived from the command table. Both functions are optional.
+// Their results are filtered by the typed text afterwards.
 type Completer struct {
 	// Values returns the candidates for an argument or the value of a flag. c holds the flags and arguments
 	// before the cursor. If "files" is true and no candidate matches, the shell completes local file names.
@@ -60,7 +60,8 @@ type Completer struct {
 	External func(ctx context.Context, c *Call, name string, words []string) []Candidate
 }
 
-// completion is the answer to the shell. If files is true, the shell completes local files itself.
+// completion is the result that is sent to the shell. If "files" is true, the shell completes local file names
+// itself.
 type completion struct {
 	found []Candidate
 	files bool
@@ -179,8 +180,8 @@ func (a *App) flagValues(ctx context.Context, with Completer, std IO, inv *invoc
 	return c
 }
 
-// choices returns the words that a ChoiceFlag allows. For other flags, it returns the words of a
-// list such as ": user or system" in the usage text.
+// choices returns a flag's allowed values. Unless the flag is a ChoiceFlag, they are extracted from a list in
+// the usage text, such as ": user or system".
 func choices(f cli.Flag, usage string) []string {
 	if g, ok := f.(*cli.GenericFlag); ok {
 		if c, ok := g.Value.(*choice); ok {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// examplesOf returns the examples of a command. A group shows the first example of each command in it.
+// examplesOf returns a command's examples. A group without its own examples gets the first example from each
+// subcommand.
 func (a *App) examplesOf(path []*Command) (examples []string) {
 	if _, section, ok := strings.Cut("\n"+a.Examples, "\n== "+fullName(path)+"\n"); ok {
 		section, _, _ = strings.Cut(section, "\n== ")
@@ -35,8 +36,8 @@ func walk(table, above []*Command, visit func(path []*Command)) {
 	}
 }
 
-// CheckExamples returns an error if a command has no example that calls it, or if the program would
-// refuse the flags or the number of arguments of an example. It runs no command.
+// CheckExamples verifies that every command has an example, and that every example has valid flags and the
+// right number of arguments. It does not run the examples.
 func (a *App) CheckExamples(ctx context.Context) error {
 	var problems []error
 	names := map[string]bool{}
@@ -64,8 +65,8 @@ func (a *App) CheckExamples(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// callsIn returns the arguments of each call of the program in an example. A call starts a line or
-// follows a pipe.
+// callsIn finds the places where an example runs the program, and returns the arguments for each. It looks at
+// the start of each line and after each pipe.
 func (a *App) callsIn(example string) (calls [][]string) {
 	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
 		words, _ := splitLine(line)

@@ -13,9 +13,9 @@ import (
 
 // parseFlags reads the values of the flags from the command line and the environment.
 //
-// It uses the flag types of urfave/cli, but not App.Run. App.Run links text/template for its help
-// pages. The linker then keeps every exported method of the whole program, because a template could
-// call it. That would cost agentd about 2 MB of memory.
+// It uses the flag types from urfave/cli, but avoids cli.App.Run, which needs text/template for its help
+// pages. Linking text/template makes the linker keep every exported method in the program, which would cost
+// agentd about 2 MB of memory.
 func (inv *invocation) parseFlags(ctx context.Context) (*cli.Context, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
@@ -31,7 +31,7 @@ func (inv *invocation) parseFlags(ctx context.Context) (*cli.Context, error) {
 			return nil, errors.New(misuse(err, inv.flags))
 		}
 		names := namesOf(f)
-		for _, alias := range names[1:] { // inv.normal contains only the first name
+		for _, alias := range names[1:] { // inv.normal uses only primary names, so the aliases must share the value
 			set.Lookup(alias).Value = set.Lookup(names[0]).Value
 		}
 	}

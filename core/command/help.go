@@ -150,8 +150,8 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 // Width is the maximum length of a line on a terminal, in characters.
 const Width = 80
 
-// Wrap breaks a line between words, so that no line is longer than Width if the words
-// allow it. All lines but the first start with the indent.
+// Wrap breaks text at spaces into lines of at most Width characters. It never splits a word. All lines but the
+// first are indented.
 func Wrap(text, indent string) string {
 	var b strings.Builder
 	at := 0
@@ -267,8 +267,8 @@ func describeFlag(f cli.Flag) (head, usage string) {
 	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage
 }
 
-// valueName returns the name of a flag's value, and the usage text of the flag. As in urfave/cli, the
-// name is the word in back quotes in that text. It is "" if the flag takes no value.
+// valueName returns a flag's placeholder, such as FILE, and its usage text. As in urfave/cli, the placeholder
+// is the backquoted word in the usage text. If the flag takes no value, the placeholder is "".
 func valueName(f cli.Flag) (name, usage string) {
 	d, ok := f.(cli.DocGenerationFlag)
 	if !ok {

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/interrupt"
 )
 
-// runInterruptible runs a command with a context that SIGINT and SIGTERM cancel. A canceled command can
-// still block. So, unless the signals are relayed from another process, this process exits on the second
-// signal or when nobody reads its output.
+// runInterruptible runs a command with a context that is canceled on SIGINT or SIGTERM. Because a canceled
+// command can still block, the process exits on a second signal or if its output stalls. It does not exit if
+// the signals are relayed from another process.
 func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -43,7 +43,7 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	exit := a.run(ctx, args, std)
 	finish()
 	if own && exit == fault.Interrupted {
-		if stop(); len(got) > 0 { // the command has noticed the signal first
+		if stop(); len(got) > 0 { // the command returned before the goroutine received the signal
 			caught = <-got
 		}
 		interrupt.StopScript(caught)
@@ -51,7 +51,8 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	return exit
 }
 
-// abortIfStalled ends the process if its output stalls before done is closed.
+// abortIfStalled exits the process if writing the output blocks for too long. It stops watching when "done" is
+// closed.
 func (io IO) abortIfStalled(done <-chan struct{}, caught os.Signal) {
 	stdout, _ := io.Stdout.(*os.File)
 	stderr, _ := io.Stderr.(*os.File)
@@ -65,8 +66,8 @@ func (io IO) abortIfStalled(done <-chan struct{}, caught os.Signal) {
 	os.Exit(fault.Interrupted)
 }
 
-// AtAbort sets the function that runs if the process exits while the interrupted command is stuck in a
-// write.
+// AtAbort registers a cleanup function. The function runs if the process has to exit because an interrupted
+// command is stuck in a write.
 func (c *Call) AtAbort(f func()) {
 	if c.atAbort != nil {
 		c.atAbort.Store(&f)

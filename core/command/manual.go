@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ManualCommand returns the hidden command that writes the help as manual pages, for use in OS packages.
-// app() returns the program. The program and each command get a page in the given section of the manual,
-// and each topic a page in section 7.
+// ManualCommand returns the hidden command that generates manual pages for OS packages. app() returns the
+// program to document. The pages for the program and its commands go into the given manual section. Topics go
+// into section 7.
 func ManualCommand(app func() *App, section string) *Command {
 	return &Command{Name: "__manual", Args: "DIR", Summary: "write the manual pages", Min: 1, Max: 1, Hidden: true, NoConfig: true,
 		Run: func(_ context.Context, c *Call) error {

@@ -8,8 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// misuse turns an error of urfave/cli into a message in which flags look as people type them, such
-// as --name.
+// misuse rewrites an error from urfave/cli, so that flags are spelled as people type them, such as --name.
 func misuse(err error, flags []cli.Flag) string {
 	// The expressions are compiled here and not at program start, because only usage
 	// errors need them.

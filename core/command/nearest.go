@@ -23,8 +23,8 @@ func meant(word string, names []string, show func(name string) string) string {
 // maxNear is the maximum number of names in a hint.
 const maxNear = 3
 
-// nearest returns the names that the word could be a typo of: at most a third of its
-// letters are wrong, missing, added or swapped.
+// nearest returns the names that are closest to a mistyped word. The edit distance can be up to a third of the
+// word's length.
 func nearest(word string, names []string) []string {
 	best := max(1, len(word)/3) + 1
 	var near []string

@@ -18,7 +18,7 @@ type invocation struct {
 	normal  []string   // the given flags as --name=value or --name, in order
 	args    []string
 	rest    []string // the command to run, with RestRequired or RestFollows
-	raw     []string // all words after the command's name, if the command has Raw
+	raw     []string // the unparsed arguments for Command.Raw or an external command
 	json    bool     // print errors as JSON documents
 	help    bool
 	topic   string
@@ -124,9 +124,9 @@ func (a *App) resolve(line []string) (*invocation, error) {
 	return inv, nil
 }
 
-// program returns the words of a remote command that a person typed without `--`. A single word can be a
-// whole command line, because ssh passes such a word to a shell. If it has shell syntax, sh -c runs it.
-// Otherwise it is split at spaces.
+// program builds the remote command to suggest when a person has omitted `--`. As with ssh, a single argument
+// may hold a whole command line. Such an argument is wrapped in sh -c if it uses shell syntax, and is
+// otherwise split at spaces.
 func program(words []string) []string {
 	if len(words) != 1 || strings.TrimSpace(words[0]) == "" {
 		return words
@@ -170,7 +170,7 @@ func (a *App) earlyFlag(line, args []string, table []*Command) error {
 	return nil
 }
 
-// line returns a command line of the program, quoted for the shell.
+// line returns the program's name followed by the given words, quoted for the shell.
 func (a *App) line(parts ...[]string) string {
 	return a.Name + " " + Quote(slices.Concat(parts...)...)
 }
@@ -192,8 +192,8 @@ func Quote(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// verb checks whether the first argument names a verb of the command. If so, the verb becomes the
-// command, and the flags before the verb belong to it. The result is args without the verb.
+// verb checks whether the first argument names one of the command's verbs. If so, that verb replaces the
+// command and also receives any preceding flags. The result is args with the verb removed.
 func (a *App) verb(inv *invocation, args []string) []string {
 	trial := &invocation{flags: inv.flags}
 	for i := 0; i < len(args); {
@@ -229,9 +229,9 @@ func (a *App) flagError(inv *invocation, err error) error {
 	return fault.Usagef("%s", f.Msg).WithHint("%s", joined(f.Hint, then))
 }
 
-// flag adds the flag at args[0] and its value to inv.normal and returns how many words it
-// used. -abc means -a -b -c if these flags take no value. The first flag that takes a
-// value gets the rest of the word or, if there is no rest, the next word.
+// flag parses the flag at args[0], appends it to inv.normal, and returns the number of words consumed. Short
+// boolean flags can be combined: -abc means -a -b -c. If a short flag takes a value, that value is the rest of
+// the same word, or else the next word.
 func (inv *invocation) flag(args []string) (int, error) {
 	word := args[0]
 	if name, ok := strings.CutPrefix(word, "--"); ok {

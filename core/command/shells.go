@@ -75,9 +75,9 @@ func CompleteCommand(app func() *App, with Completer) *Command {
 	}}
 }
 
-// splitLine splits a command line into words and removes the quotes, as a POSIX shell does. It expands
-// nothing. The last word is empty if the line ends with a space. quote is the quotation mark that is
-// still open at the end, or 0.
+// splitLine splits a command line into words and removes the quotes, like a POSIX shell but without
+// expansions. If the line ends with a space, the last word is empty. "quote" is the unclosed quotation mark,
+// or 0 if all quotes are closed.
 func splitLine(line string) (words []string, quote byte) {
 	var word []byte
 	begun := false
@@ -107,10 +107,10 @@ func splitLine(line string) (words []string, quote byte) {
 	return append(words, string(word)), quote
 }
 
-// bashLine formats a candidate for bash, which inserts the text unchanged. "kept" is the prefix of the word
-// that bash does not replace, and "quote" is the quotation mark that is still open at that point. Inside
-// quotes, readline adds and removes quotation marks by itself. A candidate that needs further quoting there
-// is therefore left out, and the result is "".
+// bashLine quotes a candidate for bash, which inserts the text unchanged. "kept" is the start of the word,
+// which bash leaves in place. "quote" is the unclosed quotation mark in that part, if any. Inside quotes,
+// readline adds and removes quotation marks by itself, so bashLine returns "" for a candidate that would need
+// further quoting there.
 func bashLine(candidate, kept string, quote byte) string {
 	rest, ok := strings.CutPrefix(candidate, kept)
 	switch {

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// This file makes text from other computers safe to print. Names, errors and reports come from planes,
-// machines and SSH servers, and a terminal executes the control characters in them.
+// This file makes text from other computers safe to print. Planes, machines and SSH servers can send names,
+// errors and reports that contain control characters, which a terminal would interpret.
 //
-// The invariant: a control character reaches standard output or standard error only if fleet wrote it in a
-// constant. The compiler helps to enforce this, because a Text is not an io.Writer. It has these ways to
-// print:
+// The invariant: the only control characters on standard output and standard error come from fleet's own
+// string constants. The compiler helps to enforce this, because a Text is not an io.Writer. A Text offers
+// these ways to print:
 //
 //   - Printf escapes the control characters of the arguments, but not those of the format. A name
 //     with a line break therefore cannot look like a second line. Println and Columns escape
@@ -60,8 +60,8 @@ func (t *Text) record(err error) error {
 	return err
 }
 
-// firstError returns the error of the first failed write. A command whose output is incomplete thus fails,
-// even if it ignores write errors.
+// firstError returns the first write error. It makes a command fail if the output is incomplete, even when the
+// command itself ignores write errors.
 func (t *Text) firstError() error {
 	if err := t.failed.Load(); err != nil {
 		return *err
@@ -94,7 +94,7 @@ func (t *Text) Columns(rows [][]string) error {
 // Lines returns a writer for the output of another program. See printable.Lines.
 func (t *Text) Lines() io.Writer { return printable.Lines(t.w) }
 
-// Raw returns the stream without any protection.
+// Raw returns the underlying stream, which does not escape control characters.
 func (t *Text) Raw() io.Writer { return t.w }
 
 // Sprintf formats like fmt.Sprintf, and escapes control characters in the arguments.
@@ -149,8 +149,8 @@ func Fit(s string, n int) string {
 	return string([]rune(s)[:n-1]) + "…"
 }
 
-// WriteJSON writes a document as JSON: on several lines if indent is true, and otherwise on one.
-// Characters that a terminal could execute are escaped, which does not change the document.
+// WriteJSON writes a document as JSON, either indented or on a single line. Control characters are written as
+// JSON escapes, so the decoded values are unchanged.
 func WriteJSON(w io.Writer, doc any, indent bool) error {
 	enc := json.NewEncoder(printable.Lines(w))
 	enc.SetEscapeHTML(false)

@@ -46,14 +46,15 @@ exec "$data/current/agentd" "$@" --data "$data"`}, in))
 	return res.Stdout, nil
 }
 
-// agentdError returns the error that agentd printed, without its hint. It keeps the exit code.
+// agentdError converts a failed agentd run to an error. It keeps the message and exit code, and drops the
+// hint.
 func agentdError(res *ssh.Result) error {
 	text, _, _ := strings.Cut(strings.TrimSpace(res.Stderr), "\nhint: ")
 	if text = text[strings.LastIndexByte(text, '\n')+1:]; text == "" {
 		return res.Err()
 	}
 	var doc wire.Error
-	if json.Unmarshal([]byte(text), &doc) == nil && doc.Error.Message != "" { // the command had --json
+	if json.Unmarshal([]byte(text), &doc) == nil && doc.Error.Message != "" { // with --json, agentd prints its error as JSON
 		text = doc.Error.Message
 	}
 	return fault.New(res.Exit, fault.CodeFailure, "%s", strings.TrimPrefix(text, "agentd: "))

@@ -25,9 +25,9 @@ type Agent interface {
 	// Probe runs the probes, and returns the status afterwards.
 	Probe(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error
-	// Update makes agentd restart as another version. id is the content hash of that version. The
-	// version becomes current after the plane has answered a check. The error has CodeNotFound if
-	// agentd is too old for this call, and CodeDeferred if agentd waits for running sessions.
+	// Update makes agentd restart as the version with the given content hash. That version becomes current
+	// once it completes a check. The error code is CodeNotFound if agentd is too old for this call, and
+	// CodeDeferred if running sessions prevent the update.
 	Update(ctx context.Context, id string, besideSessions bool) error
 	Close() error
 }
@@ -63,9 +63,9 @@ func (r *run) firstCheck(ctx context.Context) (bool, string, error) {
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// blockersBeforeLogout returns a note that lists the agent's blockers, if the agent is a background process
-// of the installer's SSH login. Logging out may kill such an agent before it reports its blockers to the
-// plane.
+// blockersBeforeLogout returns a note that lists the agent's blockers. It applies only to an agent that was
+// started in the background from the installer's SSH login. Logging out may kill such an agent before it can
+// report its blockers to the plane.
 func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	if r.record == nil || !slices.Contains(r.record.Needs, sdk.NeedBackground) {
 		return ""
@@ -133,7 +133,7 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 		}
 		select {
 		case <-ctx.Done():
-			// A service manager can report that the service runs while it restarts a failing agent again and again.
+			// A service manager may report "running" even though the agent is in a crash loop.
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) && !answered && r.manager != nil {
 				return id, fault.New(fault.NotYet, "no_check", "%s", r.agentService().Failure(ctx, "the agent does not answer: "+last.Error()))
 			}
@@ -205,7 +205,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	return false, detail, r.Links.SaveLink(ctx, l)
 }
 
-// learnAddress records the machine's address for orders on this computer.
+// learnAddress stores the machine's order address on this computer.
 func (r *run) learnAddress(id wire.Identity) error {
 	_, err := r.Links.LearnAddress(id.Row.Machine, order.AddressOf(id), id.Version)
 	return err
@@ -252,8 +252,8 @@ func sessionsRun(n int) string {
 	return fmt.Sprintf("%d sessions run on the machine", n)
 }
 
-// runsVersion reports whether agentd is running the given version. It returns true if agentd does not answer
-// or does not report its version.
+// runsVersion reports whether agentd is running the given version. If agentd does not answer or reports no
+// version, the version is assumed to match.
 func (r *run) runsVersion(ctx context.Context, id string) bool {
 	st, err := r.status(ctx, nil)
 	return err != nil || st.Artifact == "" || st.Artifact == id

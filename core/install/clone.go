@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// A copied disk has the identity of its original. An install on the copy must not repoint the original's link
-// at the copy, because every later command would then reach the wrong host (R28).
+// A host with a cloned disk has the same identity as the original. Installing on the clone must not overwrite
+// the original's link, or every later command would reach the wrong host (R28).
 
 // formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
 // link and this install use the same SSH destination.

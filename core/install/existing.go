@@ -16,20 +16,19 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// existing connects to the host of a linked machine and finds the installation of the machine. It
-// requires a pinned host key.
+// existing connects to a linked machine's host and locates the installation there. The host key must already
+// be pinned.
 func (e *Env) existing(ctx context.Context, l operator.Link, flags sshconfig.Flags, doc *wire.Install) (*run, error) {
 	r := &run{Env: e, o: Options{Host: l.Host, SSH: flags, Manager: "auto"}, doc: doc, link: l}
 	return r, r.existing(ctx)
 }
 
-// existing finds the installation. If r.conn is borrowed, existing uses that connection
-// and does not open another one.
+// existing connects to the host and locates the installation. If r.borrowed is set, it reuses r.conn.
 func (r *run) existing(ctx context.Context) error {
 	err := r.step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if r.borrowed {
 			r.config, r.doc.HostKey, r.doc.Matched.Account = r.conn.Config, keyDoc(r.conn.SeenKey()), true
-		} else if err := r.dial(ctx, nil); err != nil { // nil, because the commands that call existing have no flag --fingerprint
+		} else if err := r.dial(ctx, nil); err != nil { // nil: these commands have no --fingerprint flag to confirm new keys
 			return false, "", err
 		}
 		if !r.conn.Pinned {
@@ -90,7 +89,7 @@ func (r *run) useHost(host ssh.Runner) {
 	r.remote.Notice = func(m string) { r.Notice("%s", m) }
 }
 
-// lockAndRead takes the lock of the installation in r.dirs, and reads the state of the installation.
+// lockAndRead locks the installation in r.dirs and reads its state. A read-only run skips the lock.
 func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
 	r.useHost(host)
 	if !r.reads {
@@ -140,8 +139,8 @@ func (r *run) requireMatch(ctx context.Context, machine string) error {
 	})
 }
 
-// refused reports whether the error means that this is the wrong machine, that it was
-// deleted, or that a person stopped its agent.
+// refused reports whether the error means a wrong machine, a deleted machine, or an agent that a person has
+// stopped.
 func refused(err error) bool {
 	switch fault.Of(err).Code {
 	case "account_mismatch", "row_mismatch", "stopped", wire.CodeRevoked:
@@ -150,8 +149,8 @@ func refused(err error) bool {
 	return false
 }
 
-// requireMatchOnDisk is the fallback for requireMatch when agentd does not answer. It checks that the
-// credential file belongs to the account and to the machine.
+// requireMatchOnDisk is the fallback for requireMatch when agentd does not answer. It checks that the account
+// owns the credential file, and that the file contains the expected machine ID.
 func (r *run) requireMatchOnDisk(ctx context.Context, machine string) error {
 	return r.step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
 		b, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: `
@@ -168,15 +167,14 @@ func (r *run) requireMatchOnDisk(ctx context.Context, machine string) error {
 	})
 }
 
-// newDoc returns the document for an operation on a linked machine, and the ssh flags
-// of its link.
+// newDoc returns an empty result document and the link's ssh flags.
 func newDoc(l operator.Link) (*wire.Install, sshconfig.Flags, error) {
 	f, err := sshconfig.FlagsOf(l.SSHArgs)
 	return &wire.Install{Schema: wire.SchemaInstall, Host: l.Host, Steps: []wire.Step{}}, f, err
 }
 
-// Link records which SSH destination reaches a machine, after the three-way match. A stopped
-// agent is matched by its files, because `fleet start` needs the link.
+// Link performs the three-way match, and then stores the machine's SSH destination. If the agent is stopped,
+// Link checks the credential file instead, because `fleet start` cannot start the agent without a link.
 func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags) (operator.Link, error) {
 	doc := &wire.Install{}
 	row, err := e.Plane.Machine(ctx, machine)
@@ -199,7 +197,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	return l, e.Links.SaveLink(ctx, l)
 }
 
-// newLink returns the link to this installation. `version` is its current version.
+// newLink returns a link to this installation. `version` is the content hash of the installed version.
 func (r *run) newLink(row wire.Machine, version string) operator.Link {
 	return operator.Link{Machine: row.ID, Name: row.Name, Host: r.o.Host, SSHArgs: r.o.SSH.Args(), Account: r.facts.User,
 		DataDir: r.dirs.Data, Runtime: r.dirs.Runtime, Scope: r.scope, Manager: r.managerName(), Artifact: version,

@@ -66,7 +66,7 @@ type EnrollingPlane interface {
 	Introduce(r wire.EnrollReport)
 }
 
-// Env has everything that the package depends on.
+// Env holds the package's dependencies.
 type Env struct {
 	Plane Plane
 	// Whoami asks the plane who is logged in. Only Uninstall needs it.
@@ -96,8 +96,8 @@ type Env struct {
 	// sessions.
 	AcceptLostWork bool
 
-	// Agree shows lines to the person, and asks the last one as a question. If Agree is nil, Options.Replace
-	// takes effect without confirmation.
+	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
+	// If Agree is nil, Options.Replace takes effect without confirmation.
 	Agree func(ctx context.Context, lines ...string) (bool, error)
 
 	// Report is called after every step. Notice is called with a message when the install
@@ -117,25 +117,26 @@ type Options struct {
 	Scope   string // user | system | "" to choose automatically
 	Manager string // a plugin's name, or "auto"
 	Confirm ssh.Confirmation
-	// CallerRenames means that the caller applies Name and Labels to a machine that is admitted already.
+	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
+	// admitted.
 	CallerRenames bool
 	// StatementSigners are the public keys whose signed statements the machine accepts. They replace
 	// the machine's current keys. If StatementSigners is empty, newSigners decides which keys the
 	// machine accepts.
 	StatementSigners []byte
-	// Listen is the loopback address at which agentd also serves its API. "off"
-	// disables that, and "" changes nothing.
+	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
+	// current setting.
 	Listen string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
-	// Replace moves the machine to this plane if it belongs to another one.
+	// Replace allows moving a machine from another plane to this one.
 	Replace bool
 }
 
 // run is one install, update, rollback or uninstall in progress.
 type run struct {
 	*Env
-	orphan  bool // only the service is left, so nothing shows which machine it belongs to
+	orphan  bool // the service exists but the installation is gone, so the machine ID is unknown
 	removes bool // the run is an uninstall
 	reads   bool // the run changes nothing, so it takes no lock
 
@@ -161,26 +162,26 @@ type run struct {
 	installation secret.Text
 	admitted     wire.AdmitAnswer
 	secret       secret.Text
-	leaves       string // the URL of the plane from which --replace moves the machine, or ""
+	leaves       string // the old plane's URL if --replace moves the machine; otherwise ""
 	delivered    bool   // the machine has stored the new credential
 	art          *artifact.Artifact
-	version      string // the version that agentd should run: the one in art, or the former one while sessions run (R4)
+	version      string // the version that agentd should run; stays at the old version if the update is deferred (R4)
 	automatic    bool   // the update was not requested by a person (R4)
 	agentDown    bool   // agentd does not answer
 	planeAnswers bool   // the plane answers agentd's checks
-	trial        bool   // agentd tries the version before it becomes current
+	trial        bool   // the new version gets a trial run before it becomes current
 	former       string // the version to roll back to, or ""
 }
 
-// stepTimeout limits one step. admitTimeout is longer, because the admission sometimes waits for a
-// person who approves it with a code. The code is valid for ten minutes.
+// stepTimeout is the time limit for one step. The "admit" step gets admitTimeout instead, because it may wait
+// for a person to approve a code, which is valid for ten minutes.
 const (
 	stepTimeout  = 5 * time.Minute
 	admitTimeout = 12 * time.Minute
 )
 
-// step calls do() as one step of the install, and records the result. do() returns skipped=true if
-// the step was already done. It can return a detail to show.
+// step runs do() as one step of the install, and records the result. do() returns whether the step was already
+// done, and an optional detail to show to the person.
 func (r *run) step(ctx context.Context, name string, do func(ctx context.Context) (skipped bool, detail string, err error)) error {
 	limit := stepTimeout
 	if name == "admit" {
@@ -203,8 +204,8 @@ func (r *run) step(ctx context.Context, name string, do func(ctx context.Context
 	return err
 }
 
-// Install installs agentd on a machine and links the machine. It always returns the
-// document, which shows the finished steps.
+// Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
+// the steps taken.
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	own := *e
 	r := &run{Env: &own, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
@@ -256,7 +257,7 @@ func (r *run) close() {
 // and of the credential.
 func (r *run) admit(ctx context.Context) (bool, string, error) {
 	if p, ok := r.Plane.(EnrollingPlane); ok {
-		if r.found.credential { // the machine has a record already, and only a person who is logged in can find it
+		if r.found.credential { // the machine is already admitted, and looking up its record requires a login
 			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", r.o.Host).
 				WithHint("fleet login %s, and then run this again", r.PlaneURL)
 		}
@@ -304,11 +305,11 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 	return true, a.Machine + " (already admitted)", r.refuseClone(ctx)
 }
 
-// credentialLost returns the error for a machine whose credential has worked but is
-// gone. A person must decide what to do.
+// credentialLost returns the error for a machine that has lost a working credential. A person must decide what
+// to do.
 func (r *run) credentialLost() error {
 	return fault.New(fault.Refused, "credential_lost",
-		"%s is admitted as %s, and its credential has worked, but the machine no longer has this credential", r.o.Host, r.admitted.Machine).
+		"%s is admitted as %s, but the machine no longer has its working credential", r.o.Host, r.admitted.Machine).
 		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", r.admitted.Machine)
 }
 

@@ -97,7 +97,7 @@ func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install,
 		case platform != r.facts.String():
 			return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, r.facts)
 		case r.found.latched:
-			return fault.New(fault.Refused, "stopped", "the agent is not updated, because a person stopped it").
+			return fault.New(fault.Refused, "stopped", "cannot update the agent, because a person stopped it").
 				WithHint("%s", r.agentdCommand("start"))
 		case r.record == nil:
 			return fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
@@ -109,7 +109,7 @@ func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install,
 		}
 		r.art, r.agentDown, r.PlaneURL, r.admitted.Machine = a, err != nil, st.Plane, st.Machine
 		if r.agentDown {
-			r.PlaneURL = "the plane" // only hints use the URL
+			r.PlaneURL = "the plane" // the real URL is unknown; this placeholder appears only in hints
 		}
 		return r.update(ctx)
 	})
@@ -181,7 +181,7 @@ func (r *run) mayUninstall(ctx context.Context, acceptLostWork bool) (err error)
 // --runtime. Such a directory can contain other files.
 func (r *run) removeOwnFiles(ctx context.Context) (bool, string, error) {
 	if path.Base(path.Dir(r.dirs.Data)) != "fleet-agent" {
-		return true, r.dirs.Data + " stays, because a person chose this directory; remove it yourself", nil
+		return true, r.dirs.Data + " stays, because it is a custom directory that may contain other files; remove it yourself", nil
 	}
 	return r.removeFiles(ctx)
 }

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// An account can have two installations on one host, one in each scope. They are two machines.
-// An operation on a linked machine must never touch the installation of the other machine.
+// An account can have two installations on one host, one in each scope. Each is a separate machine, so an
+// operation on one must never touch the other.
 
 // installed is one installation of an account.
 type installed struct {
@@ -25,8 +25,8 @@ type installed struct {
 // names.
 const machineIn = `sed -n 's/.*"machine": *"\([A-Za-z0-9_]*\)".*/\1/p'`
 
-// locateScript prints SCOPE:MACHINE for each installation. Its arguments are the data directories
-// of the system scope and of the user scope.
+// locateScript prints SCOPE:MACHINE for each installation. $1 is the system-scope data directory, and $2 is
+// the user-scope one.
 const locateScript = `
 for scope in system user; do
   if [ -e "$1/installation" ]; then
@@ -37,9 +37,9 @@ for scope in system user; do
 done
 true`
 
-// locate returns the scope of the installation that belongs to the linked machine, or "" if the account has
-// no installation. If l.Machine is "", locate returns the scope of the account's only installation. If scope
-// is set, locate ignores the other scope.
+// locate returns the scope in which the linked machine is installed, or "" if the account has no installation.
+// If l.Machine is empty, the account must have at most one installation. A non-empty `scope` argument
+// restricts the search to that scope.
 func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
 	all, err := listInstalled(ctx, c, places)
 	if err != nil {
@@ -53,7 +53,8 @@ func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]place.Dir
 	return parseInstalled(string(b)), err
 }
 
-// preferAdmitted leaves out the remains of a failed install if another installation has a credential.
+// preferAdmitted filters out installations without a credential, which are left over from failed installs. If
+// none has a credential, it returns the whole list.
 func preferAdmitted(all []installed) []installed {
 	if with := slices.DeleteFunc(slices.Clone(all), func(in installed) bool { return in.machine == "" }); len(with) > 0 {
 		return with
@@ -72,7 +73,7 @@ func parseInstalled(out string) []installed {
 }
 
 // choose picks one of the installations and returns its scope, as described for locate. An installation
-// without a credential belongs to the machine only if it has the scope of the link.
+// without a credential can be picked only if its scope matches the link's scope.
 func choose(all []installed, l operator.Link) (string, error) {
 	switch {
 	case len(all) == 0:

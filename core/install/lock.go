@@ -14,20 +14,18 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// lockScript creates $1/install.lock for the shell that runs it. The lock contains the shell's
-// PID, the boot ID and the start time, because PIDs are reused. The lock of a zombie is free
-// too, because in many containers process 1 does not reap dead processes. If $2 is set, the lock
-// belongs to the process with this ID instead of the shell.
+// lockScript creates the lock file $1/install.lock. The holder is the process with the PID $2, or by default
+// the shell that runs the script. Because PIDs are reused, the file also records the boot ID and the holder's
+// start time. A zombie is treated as dead, because in many containers process 1 does not reap its children.
 //
-// A shell never simply removes the lock of a dead shell, because a third shell may have replaced that lock in
-// the meantime. Instead, every shell that finds the lock of a dead shell tries to create a link that is named
-// after the dead shell. Only one of them succeeds, and replaces the lock with its own. It then removes the
-// link. A slow shell that read the old lock can now create the link again. It therefore reads the lock once
-// more, sees that the lock has changed, and starts again.
+// A stale lock is never simply removed, because another shell may have replaced it in the meantime. Instead,
+// the competing shells try to create a hard link that is named after the dead holder. The one that succeeds
+// replaces the lock and removes the link. A slow competitor could then create the same link again, so the
+// winner always rereads the lock first, and starts over if the lock has changed.
 //
-// If the holder's connection was cut, its sshd notices this only when it sends something. A shell that
-// finds the lock taken therefore writes an empty line to the holder's standard error. The other end of
-// a dead connection answers with a reset, and the holder ends. This needs Linux.
+// If the holder's connection was cut, sshd notices only when it tries to send data. A shell that finds the
+// lock taken therefore writes an empty line to the holder's standard error. On a dead connection, this
+// triggers a TCP reset, which ends the holder. This works only on Linux.
 //
 // The exit status is 90 if a live process holds the lock, and 92 if the lock is free but the disk has no room
 // for it.
@@ -84,8 +82,8 @@ for try in 1 2 3 4 5 6 7 8 9; do
 done
 exit 91`
 
-// lock prevents two installs at the same time. The lock belongs to the idle shell of this connection and ends
-// with the connection. For Local, the lock ends with this process.
+// lock prevents concurrent installs. The connection's long-lived shell holds the lock, so closing the
+// connection releases it. For Local, this process holds the lock until it exits.
 func (r *run) lock(ctx context.Context) error {
 	args := []string{r.dirs.Data}
 	if r.lockOwner != 0 {
@@ -160,8 +158,8 @@ func locked(exit string) error {
 // lockTimeout limits the wait for another install.
 const lockTimeout = 2 * time.Minute
 
-// waitForLock takes the lock. If another install of the account holds the lock, waitForLock
-// waits until that install has ended. The next steps then find its result.
+// waitForLock takes the lock, waiting up to lockTimeout for another install to finish. The following steps
+// then see that install's changes.
 func (r *run) waitForLock(ctx context.Context) (err error) {
 	for end, said := time.Now().Add(lockTimeout), false; ; said = true {
 		if r.borrowed {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// admission says where an installation is admitted, according to its files.
+// admission describes which plane has admitted an installation, according to the files on the machine.
 type admission struct {
 	machine string // "" if there is no credential
 	plane   string // the plane's URL
@@ -51,7 +51,7 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 		return nil
 	}
 	if _, err := r.Plane.Machine(ctx, was.machine); !unknownAtPlane(err) {
-		return err // nil means that both URLs lead to one plane
+		return err // err is nil if this plane knows the machine, so only the URL differs
 	}
 	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", r.o.Host, was.machine, was.plane)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
@@ -71,10 +71,10 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 // withdrawTimeout limits the removal of a machine record after a failure.
 const withdrawTimeout = 15 * time.Second
 
-// withdraw deletes the machine record that a failed install has created, and returns the error of the
-// install. The record stays if it is still needed: the machine has checked in or still tries to, a person
-// only needs to start the agent, or another install has taken over. The record also stays after an
-// interrupt, so that the command exits at once.
+// withdraw deletes the machine record that a failed install created. It returns `cause`, sometimes with an
+// added hint. The record is kept if the machine has checked in or is still trying to, if the agent only needs
+// to be started, or if another install has taken over. It is also kept after an interrupt, so that the command
+// exits at once.
 func (r *run) withdraw(ctx context.Context, cause error) error {
 	f, id := fault.Of(cause), r.admitted.Machine
 	if r.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == "install_running" {
@@ -94,11 +94,11 @@ func (r *run) withdraw(ctx context.Context, cause error) error {
 			return cause
 		}
 	}
-	return addHint(cause, "the plane keeps the machine for the next install; to give up, run: fleet delete "+id)
+	return addHint(cause, "the plane keeps the machine record so that you can retry the install; to give up, run: fleet delete "+id)
 }
 
-// withWayBack adds a hint on returning to the old plane, if a move failed after the machine's credential was
-// replaced.
+// withWayBack adds a hint that explains how to return to the old plane. It does so only if a move between
+// planes failed after the machine's credential was replaced.
 func (r *run) withWayBack(cause error) error {
 	if r.leaves == "" || !r.delivered {
 		return cause

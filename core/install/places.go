@@ -47,10 +47,10 @@ func survey(ctx context.Context, host ssh.Runner, home string, dirs ...string) (
 	return place.ParseSurvey(string(res.Stdout)), nil
 }
 
-// placesOf returns the sites of the account. It also finds an installation created before the OS machine ID
-// or XDG_DATA_HOME changed (see place.Survey.Own). If the host has several installations in user scope,
-// placesOf prefers the one in `wanted`. That directory must be "" or an element of `linked`. placesOf changes
-// nothing on the host.
+// placesOf finds the account's installation directories without changing anything on the host. It recognizes
+// an installation even if the OS machine ID or XDG_DATA_HOME has changed since (see place.Survey.Own).
+// `linked` lists the data directories from stored links. `wanted` optionally names one of them to prefer if
+// there are several user-scope installations.
 func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, linked ...string) (sites, error) {
 	s, host := sites{dirs: map[string]place.Dirs{}}, hostOf(f)
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
@@ -80,7 +80,7 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, lin
 	return s, nil
 }
 
-// places calls placesOf with the data directories that the stored links record for this SSH destination.
+// places calls placesOf, passing the data directories from all links to this SSH destination.
 func (r *run) places(ctx context.Context) (sites, error) {
 	if r.link.DataDir != "" || r.Links == nil {
 		return placesOf(ctx, r.conn, r.facts, r.link.DataDir, r.link.DataDir)
@@ -98,8 +98,8 @@ func (r *run) places(ctx context.Context) (sites, error) {
 	return placesOf(ctx, r.conn, r.facts, "", linked...)
 }
 
-// claim records that an installation made under an earlier OS machine ID belongs to this host, so that agentd
-// agrees to run here.
+// claim marks the installation as belonging to this host if the OS machine ID has changed since the install.
+// Otherwise agentd would refuse to run here.
 func (r *run) claim(ctx context.Context) error {
 	h := hostOf(r.facts)
 	if !place.PerHost(r.dirs.Data) || path.Base(r.dirs.Data) == h.Digest {

@@ -17,22 +17,22 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// found is the state of the installation that a machine already has.
+// found describes the state of an existing installation.
 type found struct {
 	credential bool
-	exposed    bool // the mode of the credential file gives other accounts access, so agentd refuses the file
+	exposed    bool // other accounts can access the credential file, so agentd refuses to use it
 	latched    bool
 	current    string // content hash of the current version, or ""
 	previous   string // content hash of the previous version, or ""
-	held       string // version that must not be installed automatically: its content hash, "" for none, or the constant unreadable
+	held       string // content hash of the version that automatic updates must skip, if any; see also `unreadable`
 }
 
-// unreadable is the value of found.held if the machine has the file place.HeldFile, but the file names no
-// version. Automatic updates then treat every version as held.
+// unreadable is the value of found.held if place.HeldFile exists but does not contain a valid version.
+// Automatic updates then skip every version.
 const unreadable = "unreadable"
 
-// These are the space and the inodes that an install needs: for the archive, for two copies of
-// its files, and some reserve.
+// The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety
+// margin.
 const (
 	minFreeKiB    = 96 << 10
 	minFreeInodes = 100
@@ -174,7 +174,7 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 	}
 	note, err := r.joinHome(ctx, places.others)
 	if len(all) == 1 && all[0].scope != r.scope && places.rival == "" {
-		note += fmt.Sprintf("; the account's installation in %s scope stays a separate machine; to remove it, run: %s", all[0].scope, r.uninstallCommand(all[0].scope))
+		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, r.uninstallCommand(all[0].scope))
 	}
 	return false, fmt.Sprintf("%s, %s scope, %s%s", r.facts, r.scope, r.manager.Description().Name, note), err
 }

@@ -27,7 +27,7 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 		return false, "", err
 	case res.Exit == 0:
 		return skipped && in == nil, strings.Trim(note+"; "+string(res.Stdout), "; \n"), nil
-	case in == nil: // nobody asked for a proxy, and an older agentd does not know the command
+	case in == nil: // no proxy was requested, so ignore the failure; older agents lack this command
 		return skipped, note, nil
 	case res.Exit == fault.Usage:
 		return false, "", fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old to store a proxy", r.o.Host).

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// The service record says how the agent was registered. The service can outlive the record, and even the data
-// directory. The installer then recognizes a service by its files, if the "systemd" or "plain" plugin created
-// it.
+// The service record describes how the agent was registered with a service manager. The service may still
+// exist after the record, or even the whole data directory, is gone. In that case, the installer looks for the
+// service's files. This works only for the "systemd" and "plain" plugins.
 
 // readRecord reads the service record. It returns nil if no service is registered.
 func (r *run) readRecord(ctx context.Context) (*wire.ServiceRecord, error) {
@@ -52,7 +52,8 @@ func (r *run) recoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
 	return &wire.ServiceRecord{Scope: r.scope, Manager: manager, Unit: unit}, nil
 }
 
-// findOrphan prepares the uninstall of a service whose installation is gone. There is nothing to lock.
+// findOrphan looks for a service whose installation is gone, and prepares to uninstall it. No lock is taken,
+// because the lock file would be part of the installation.
 func (r *run) findOrphan(ctx context.Context, places sites) (found bool, err error) {
 	for _, scope := range []string{place.User, place.System} {
 		if cmp.Or(r.o.Scope, r.link.Scope, scope) != scope {

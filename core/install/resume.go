@@ -34,7 +34,7 @@ const (
 func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how string, err error) {
 	lock, _, lockErr := r.remote.ReadFile(ctx, path.Join(r.dirs.Data, "install.lock"), 0)
 	how, err = r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
-	if r.borrowed || lockErr != nil { // a tryout has no lock
+	if r.borrowed || lockErr != nil { // a Tryout has no lock file, so its upload cannot be resumed
 		return how, err
 	}
 	var best int64
@@ -72,8 +72,8 @@ func (m *meter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// relockScript takes the lock of the installation in $1 if the lock file still has the content $2. It
-// prints the new content.
+// relockScript takes over the lock in the data directory $1, provided that the lock file still contains $2. It
+// prints the file's new content.
 const relockScript = `
 [ "$(cat "$1/install.lock")" = "$2" ] || exit 90
 rm -f "$1/install.lock"
@@ -123,10 +123,10 @@ while read -r sum && dd if="$1" of=.incoming-block bs="$2" skip="$n" count=1 2>/
 done
 mv -f .incoming-kept "$1" && echo "$n"`
 
-// keepBlocks returns how many bytes at the start of the partial upload match the archive. It removes
-// the rest.
+// keepBlocks truncates the partial upload to the leading blocks that match the archive, and returns the new
+// length in bytes.
 func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, error) {
-	const maxBlocks = 1000 // their hashes fit into the input of a script
+	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
 	blocks := min(size/resumeBlock, maxBlocks)
 	for i := range blocks {

@@ -11,10 +11,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Rollback returns to the version before the last update. Unlike an update, it does not
-// wait for sessions: a person uses it to get rid of a broken version, and sessions
-// survive the restart (R34). If agentd does not answer after an interrupted update, the
-// credential file shows which machine it is, and the service manager restarts agentd.
+// Rollback returns to the version before the last update. Unlike Update, it does not wait for sessions to end,
+// because the current version may be broken and sessions survive the restart (R34). If agentd does not answer,
+// Rollback identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, error) {
 	doc, flags, err := newDoc(l)
 	if err != nil {
@@ -50,9 +49,8 @@ cd "$1/$p" && printf '%s' "${p##*/}"`})
 			return false, "", fault.New(fault.Refused, "no_former_version", "%w", err)
 		}
 		id = string(b)
-		// The signature of the manifest was verified when this version was installed. The
-		// name of the directory is the hash of the manifest, so the machine can check that
-		// nothing has changed.
+		// The manifest's signature was verified when this version was installed. The directory is named after
+		// the manifest's hash, so the machine can check that nothing has changed since.
 		res, err := r.conn.Run(ctx, ssh.Script{Args: []string{r.dirs.Data + "/versions/" + id, id}, Body: hashing + `
 cd "$1" || exit 1
 printf '%s  manifest.json\n' "$2" | check_sums || { echo "the former version was altered" >&2; exit 1; }
@@ -78,8 +76,8 @@ check_sums < .sums.$$; r=$?; rm -f .sums.$$
 		return doc, err
 	}
 	doc.Artifact = &wire.InstallArtifact{SHA256: id}
-	// Record first that automatic updates must not install the current version again. The machine
-	// completes the rollback even if this process dies.
+	// Exclude the current version from automatic updates before switching, because the machine completes the
+	// rollback even if this process dies.
 	r.setHeld(ctx, r.former)
 	err = r.switchVersion(ctx, func(ctx context.Context) error { return r.try(ctx, id, true) })
 	if err == nil {
@@ -115,8 +113,8 @@ func (r *run) rollBack(ctx context.Context, why error) error {
 			}
 		}
 		if _, err := r.awaitCheck(ctx, begin); fault.Of(err) != nil && fault.Of(err).Code == "no_check" {
-			// The plane does not answer the checks of the former version either, so the new version may not
-			// be the cause. Automatic updates can therefore install it again.
+			// The former version cannot complete a check either, so the new version may not be at fault. Allow
+			// automatic updates to try the new version again.
 			r.setHeld(ctx, r.found.held)
 		}
 		return false, r.former, nil

@@ -19,8 +19,8 @@ import (
 // useUserScope is the hint for a machine without a usable service manager.
 const useUserScope = "use --scope user, which needs no service manager"
 
-// chooseManager starts a service-manager plugin: the recorded one, the one that the
-// person named, or the one with the best score on this machine.
+// chooseManager selects and starts a service-manager plugin. It uses the one that the person named or that the
+// service record names. Otherwise it picks the plugin with the best score on this machine.
 func (r *run) chooseManager(ctx context.Context) (register.Manager, error) {
 	want := r.o.Manager
 	if want == "auto" || want == "" {
@@ -133,8 +133,8 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	return running && !reg.Changed && !stale, detail, nil
 }
 
-// listen writes the loopback address of agentd's API to a file. The file is in the data directory,
-// so it survives updates, rollbacks and changes of the service.
+// listen stores the --listen address on the machine. The setting is a file in the data directory, so it
+// survives updates, rollbacks and changes to the service.
 func (r *run) listen(ctx context.Context) (changed bool, err error) {
 	if r.o.Listen == "" {
 		return false, nil

@@ -14,9 +14,10 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// unwritableScript only reads. For each directory in its arguments, it finds the nearest path that
-// exists. If the account cannot create files there, it prints the cause and this path. It also checks
-// the subdirectory default.target.wants, because systemctl enable writes there.
+// unwritableScript checks, without changing anything, that the account can create files in each given
+// directory. For a missing directory, it checks the nearest existing ancestor. It also checks each
+// default.target.wants subdirectory, because systemctl enable writes there. For the first problem, it prints
+// the cause and the path.
 const unwritableScript = `
 for d; do
   for d in "$d" "$d/default.target.wants"; do
@@ -72,8 +73,8 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 	return nil
 }
 
-// selinuxScript only reads. If SELinux enforces its policy, the script prints the security contexts of the
-// login shell and of /usr/bin/env, through which systemd starts the agent.
+// selinuxScript prints two security contexts if SELinux is enforcing: that of the login shell, and that of
+// /usr/bin/env, which systemd uses to start the agent. The script changes nothing.
 const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
 
 // selinux adds a step if SELinux enforces its policy.
@@ -94,7 +95,7 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	switch {
 	case !strings.Contains(login, ":unconfined_t"):
 		return wire.StepWarn, "the account is confined as " + login + ", so the policy can forbid the agent's programs and socket",
-			"use an unconfined account, or allow what this command lists after an install: sudo ausearch -m avc -ts recent"
+			"use an unconfined account, or install and then allow the denied operations that this command lists: sudo ausearch -m avc -ts recent"
 	case scope == place.System && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the type bin_t but has " + env, "sudo restorecon /usr/bin/env"
 	}

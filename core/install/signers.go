@@ -16,16 +16,16 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// signers writes the public keys whose signed statements the machine accepts. They are sent over SSH, because
-// the plane must have no influence on them (R37). If the machine lists only other people's keys, the note
-// says whether those keys were kept or replaced.
+// signers writes the machine's list of signer keys. The keys are sent over SSH, so that the plane cannot
+// influence them (R37). If the existing list has only other people's keys, the returned note says whether that
+// list was kept or replaced.
 func (r *run) signers(ctx context.Context) (note string, err error) {
 	file, keys := path.Join(r.dirs.Data, place.SignersFile), r.o.StatementSigners
 	if len(keys) == 0 {
 		if r.PersonKey == "" {
 			return "", nil
 		}
-		have, _, err := r.remote.ReadFile(ctx, file, sdk.MaxRead) // at most 1 MiB, as much as agentd reads of this file
+		have, _, err := r.remote.ReadFile(ctx, file, sdk.MaxRead) // 1 MiB, the same limit that agentd uses for this file
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("cannot read the signers: %w", err)
 		}
@@ -46,12 +46,12 @@ func (r *run) signers(ctx context.Context) (note string, err error) {
 	return note, nil
 }
 
-// newSigners returns the signers for a machine that has the list `have`, or nil to keep that list. `own` is
-// the key of the person who installs the machine.
+// newSigners returns the machine's new signer list, or nil to keep the current list in `have`. `own` is the
+// public key of the person who runs the install.
 //
-// If the person admits the machine, it belongs to them from now on. A list without their key is then the list
-// of a former owner, who must not keep any rights. If the machine is already admitted, the list stays,
-// because the person may be repairing somebody else's machine.
+// If this install admits the machine, the person becomes its owner. A list without the person's key must then
+// come from a former owner, and is replaced. If the machine is already admitted, the list is kept, because the
+// person may be repairing somebody else's machine.
 func newSigners(have []byte, own string, admits bool) (keys []byte, note string) {
 	keys = []byte(own + "\n")
 	list, err := artifact.ParseSigners(have)
@@ -68,5 +68,5 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 	if admits {
 		return keys, fmt.Sprintf("your key replaces the signers of the former owner (%s)", whose)
 	}
-	return nil, fmt.Sprintf("your key is not among its signers (%s); --signers FILE replaces them", whose)
+	return nil, fmt.Sprintf("your key is not among the machine's signers (%s); --signers FILE replaces them", whose)
 }

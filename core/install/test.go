@@ -19,8 +19,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// ProbeRunner runs the person's probe plugins on a host and returns their findings by
-// probe.
+// ProbeRunner runs the person's probe plugins on a host. It returns the findings, keyed by probe name.
 type ProbeRunner func(ctx context.Context, h *ssh.Remote) (map[string][]sdk.Finding, error)
 
 // Test checks whether an install would succeed. It changes nothing and pins nothing.
@@ -85,7 +84,7 @@ type tester struct {
 	*Env
 	doc        *wire.Test
 	account    string
-	keyChecked time.Time // when the key of the last jump host was checked; at first, when the test started
+	keyChecked time.Time // start time of the next "jump-host-key" step
 }
 
 func (t *tester) add(name, status string, begin time.Time, detail, remedy string) {
@@ -99,8 +98,8 @@ func (t *tester) failed(name string, begin time.Time, err error) {
 	t.add(name, wire.StepFailed, begin, f.Msg, f.Hint)
 }
 
-// jump adds a step for a jump host. If its key is not confirmed, the test ends, because
-// fleet would have to log in there (R2).
+// jump records a step for a jump host. An unconfirmed jump host key ends the test, because fleet must not log
+// in to such a host (R2).
 func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 	begin := t.keyChecked
 	t.keyChecked = time.Now()
@@ -276,7 +275,7 @@ func (t *tester) probes(ctx context.Context, h *ssh.Remote, run ProbeRunner) {
 		for _, f := range list {
 			n++
 			detail := f.Detail
-			if f.Severity != sdk.SeverityWarn { // a warning does not prevent an install
+			if f.Severity != sdk.SeverityWarn { // the finding blocks work but not the install, so the step is only a warning
 				detail += "; until this is fixed, the machine accepts no work"
 			}
 			t.add(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))

@@ -57,7 +57,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 // Close ends the connection.
 func (t *Tryout) Close() { t.r.close() }
 
-// Host returns the machine for the plugin under test.
+// Host returns the remote host on which the plugin is tested.
 func (t *Tryout) Host() *ssh.Remote { return t.r.remote }
 
 func (t *Tryout) platform(ctx context.Context) (bool, string, error) {
@@ -179,8 +179,8 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	return err
 }
 
-// Clean removes everything that the tryout created. It kills processes that still run from its directories,
-// and returns an error if there were any, because the plugin should have stopped them.
+// Clean removes everything that the tryout created. If any of the tryout's processes are still running, Clean
+// kills them and returns an error, because the plugin should have stopped them.
 func (t *Tryout) Clean(ctx context.Context) error {
 	// The limit includes the time that a stopped service takes to end.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
@@ -216,8 +216,8 @@ true`})
 	return nil
 }
 
-// Reach tests another transport. It connects to the machine twice over streams that dial opens, and
-// sends data over both connections at the same time.
+// Reach tests a transport plugin. It opens two SSH connections to the machine through dial(), and sends data
+// over both at the same time.
 func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
 	over := t.r.Connector
 	over.Transport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }

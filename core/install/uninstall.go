@@ -96,12 +96,12 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 	return err
 }
 
-// workScript prints the number of workspaces and of running sessions of the installation in $1. It reads them
-// from the disk, because agentd may be down. A session runs if it has no exit record and its session host is
-// alive. A PID can be reused, so the script also checks the program's name. A client learns about the end of
-// a session shortly before the exit record is written, so the script waits up to five seconds for the exit
-// record. If the script cannot read a directory, it fails. If it cannot read the lock of a session, it
-// assumes that the session is running. It ignores the session with the ID $2.
+// workScript prints two numbers for the installation in $1: its workspaces and its running sessions, excluding
+// the session with the ID $2. It reads the disk, because agentd may be down. A session is running if it has no
+// exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
+// The exit record is written shortly after the client sees the session end, so the script waits up to five
+// seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
+// assumed to be running.
 const workScript = `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim

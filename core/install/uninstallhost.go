@@ -7,9 +7,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// UninstallHost is like Uninstall for the installation at an SSH destination. It needs neither a link nor a
-// machine record, and Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and
-// Scope.
+// UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and Scope.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
 	r := &run{Env: e, removes: true, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
 	defer r.close()
@@ -62,9 +61,9 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	return r.doc, nil
 }
 
-// whyRecordStays returns the reason to keep the machine record, or "" if the uninstall should delete
-// it. The machine ID comes only from the host's files, and the host may be a clone of a machine that is
-// still in use.
+// whyRecordStays returns the reason to keep the machine record, or "" if the record should be deleted.
+// Deleting needs care, because the machine ID comes only from the host's files, and the host may be a clone of
+// a machine that is still in use.
 func (r *run) whyRecordStays(ctx context.Context, was admission) string {
 	if was.machine == "" {
 		return "the agent has no credential"

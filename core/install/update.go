@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// Update updates a machine to the person's artifact. The former version stays on the machine for Rollback. If
-// the new version fails to complete a check, the machine returns to the former version.
+// Update updates a machine with the artifact from this computer. The former version stays on the machine for
+// Rollback. If the new version fails to complete a check, the machine returns to the former version.
 func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error) {
 	doc, flags, err := newDoc(l)
 	if err != nil {
@@ -59,8 +59,8 @@ func (r *run) update(ctx context.Context) error {
 	if err := r.requireIdle(ctx); err != nil {
 		return err
 	}
-	// Record the version as failed now, and remove the record after an answered check. If this
-	// process dies in between, the next automatic update does not try the version again.
+	// Mark the version as failed in advance, and clear the mark after a successful check. If this process dies
+	// in between, automatic updates will not retry the version.
 	if err := r.setHeld(ctx, r.art.ID); err != nil && r.automatic {
 		return err
 	}
@@ -104,10 +104,9 @@ func (r *run) update(ctx context.Context) error {
 // ErrNothing means that there is no newer version for the machine.
 var ErrNothing = errors.New("there is no newer version for the machine")
 
-// UpdateOver updates a machine over a connection that a person has just opened (R4). The
-// caller still has to close the connection. UpdateOver installs only a newer version, and
-// never a version that failed or was rolled back. Unlike an update that a person
-// requested, it is also deferred by open forwards and copies.
+// UpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
+// only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
+// update is also deferred while forwards or copies are active.
 func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, runs string) (*wire.Install, error) {
 	facts, err := conn.Facts(ctx)
 	if err != nil {
@@ -138,7 +137,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	switch {
 	case err != nil:
 		return doc, err
-	case !r.planeAnswers: // the new version needs an answered check to prove that it works
+	case !r.planeAnswers: // the new version could not prove that it works without a successful check
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "deferred because the plane does not answer the machine's checks")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
@@ -196,18 +195,18 @@ func (r *run) requireIdle(ctx context.Context) error {
 	return nil
 }
 
-// try makes agentd restart as another version. It fails while sessions run, unless besideSessions is set. The
-// link `current` points to the former version until the new one completes a check. agentd ensures this
-// itself, so after a crash, a power failure or a lost connection, the machine runs the version that is known
-// to work.
+// try makes agentd restart as another version for a trial run. It fails while sessions run, unless
+// besideSessions is set. agentd keeps the `current` symlink on the former version until the new one completes
+// a check. After a crash, a power failure or a lost connection, the machine therefore runs a version that is
+// known to work.
 func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	err := r.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, besideSessions) })
 	f := fault.Of(err)
 	if f == nil || f.Code != wire.CodeNotFound && !(besideSessions && f.Code == wire.CodeDeferred) {
 		return err
 	}
-	// This agentd is too old to try a version, or to do that while sessions run. So make the
-	// version current first, and then restart agentd.
+	// This agentd is too old for a trial run, or for one while sessions are running. Make the version current
+	// first, and then restart agentd.
 	if !besideSessions {
 		if err := r.requireIdle(ctx); err != nil {
 			return err
@@ -219,9 +218,9 @@ func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	return r.restartInto(ctx, restart)
 }
 
-// makeCurrent makes the new version current after the plane has answered a check. It first verifies that the
-// new version still runs. If the new version has ended, agentd runs the former version again, and the
-// answered check may have come from that version.
+// makeCurrent makes the new version current after a successful check. It first verifies that the new version
+// is still running. If that version has crashed, the former version has taken over and may have sent the
+// check.
 func (r *run) makeCurrent(ctx context.Context, id string) error {
 	if !r.runsVersion(ctx, id) {
 		return fault.New(fault.Failure, "version_ended", "version %.12s started but did not keep running", id)
@@ -229,8 +228,7 @@ func (r *run) makeCurrent(ctx context.Context, id string) error {
 	return setCurrent(ctx, r.remote, r.dirs.Data, id)
 }
 
-// switchVersion calls become(), which restarts agentd as another version. Then it waits for an
-// answered check.
+// switchVersion calls become() to restart agentd as another version, and then waits for a successful check.
 func (r *run) switchVersion(ctx context.Context, become func(context.Context) error) error {
 	begin := time.Now().Add(r.facts.ClockOffset).Add(-2 * time.Second)
 	err := r.step(ctx, "restart", func(ctx context.Context) (bool, string, error) {
@@ -280,9 +278,8 @@ func (r *run) restartAgent(ctx context.Context, s *register.Service) error {
 
 func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }
 
-// restartInto asks agentd to restart as another version, and waits until a new process answers. The
-// restart can close the connection before agentd's answer arrives, so restartInto ignores a lost
-// connection and returns only other errors at once.
+// restartInto calls deed() to restart agentd, and waits until the new process answers. It ignores a lost
+// connection during deed(), because agentd may restart before its response arrives.
 func (r *run) restartInto(ctx context.Context, deed func(context.Context, Agent) error) error {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()

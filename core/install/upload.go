@@ -20,10 +20,9 @@ const flushing = `
 flush() { sync -- "$@" 2>/dev/null || sync; }
 `
 
-// hashing defines the shell functions check_sums and check_links. check_sums reads lines of the
-// form `HASH  NAME` from standard input and compares them with the files in the current
-// directory. It uses the first hash program that it finds on the machine. check_links takes
-// pairs of a link and its target, and compares them with the links in the current directory.
+// hashing defines two shell functions that verify the current directory. check_sums reads `HASH  NAME` lines
+// from standard input and verifies each file, using the first hash program that is available. check_links
+// takes LINK TARGET pairs as arguments and verifies each symbolic link.
 const hashing = flushing + `
 check_sums() {
   if command -v sha256sum >/dev/null 2>&1; then sha256sum -c - >/dev/null 2>&1
@@ -102,9 +101,8 @@ func (r *run) send(ctx context.Context) (how string, err error) {
 	return r.sendResuming(ctx, f, r.art.Manifest.Archive.Size)
 }
 
-// verify unpacks the archive and lets the machine hash every file before the directory
-// gets its final name (R3). Then it makes the version current, unless agentd runs and
-// can try it first.
+// verify unpacks the archive, and has the machine hash every file before the directory gets its final name
+// (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
 func (r *run) verify(ctx context.Context) (bool, string, error) {
 	if r.doc.Artifact.Sent {
 		if err := r.unpack(ctx); err != nil {
@@ -212,8 +210,8 @@ const swapping = flushing + `
 swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
 `
 
-// setCurrent makes a version the current one with one rename. The former one becomes
-// the previous one.
+// setCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
+// target.
 func setCurrent(ctx context.Context, h *ssh.Remote, dataDir, id string) error {
 	_, err := h.RunOK(ctx, false, ssh.Script{Args: []string{dataDir, id}, Body: swapping + `
 set -e
@@ -232,7 +230,7 @@ flush .`})
 	return nil
 }
 
-// setPrevious sets the previous version, or removes it if id is "".
+// setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
 func setPrevious(ctx context.Context, h *ssh.Remote, dataDir, id string) error {
 	_, err := h.RunOK(ctx, false, ssh.Script{Args: []string{dataDir, id}, Body: swapping + `
 set -e

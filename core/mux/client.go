@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// Server is the client of a running fleet-host. Its methods are safe for concurrent use.
+// Server is a client's handle to a running fleet-host. Its methods are safe for concurrent use.
 type Server struct {
 	build  Build
 	note   func(string)                            // receives messages for the person; may be nil
@@ -65,8 +65,8 @@ func (s *Server) dial(ctx context.Context) (net.Conn, error) {
 	return connect(ctx, s.where())
 }
 
-// connect connects to a fleet-host of this account. operator.Dirs has checked the directory of the
-// socket.
+// connect connects to fleet-host, and verifies that it runs under the same account. The socket's directory has
+// already been checked by operator.Dirs.
 func connect(ctx context.Context, path string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err != nil {
@@ -80,8 +80,8 @@ func connect(ctx context.Context, path string) (net.Conn, error) {
 	return conn, nil
 }
 
-// Route returns the resolved SSH configuration of a host. It is called only if fleet-host
-// asks for it.
+// Route is a callback that returns a host's resolved SSH configuration. It is called only if fleet-host needs
+// the configuration.
 type Route func() *sshconfig.Chain
 
 // errGone means that fleet-host ended before it accepted the request. fleet-host has done nothing,

@@ -32,12 +32,12 @@ type Options struct {
 	// Private starts a fleet-host for this process only. That fleet-host ends together with this
 	// process.
 	Private bool
-	// MayStart selects what Open starts if no shared fleet-host runs: a shared one if MayStart is
-	// true, and otherwise a private one.
+	// MayStart allows Open to start a shared fleet-host if none is running. Otherwise Open starts a private
+	// one.
 	MayStart bool
 
-	// Stderr gets the standard error of a private fleet-host, and of programs that make a
-	// connection.
+	// Stderr receives the error output from a private fleet-host, and from helper programs such as a
+	// ProxyCommand.
 	Stderr  io.Writer
 	Verbose bool         // starts a private fleet-host with --verbose
 	Note    func(string) // receives messages for -v; may be nil
@@ -104,8 +104,7 @@ const (
 	startTimeout = 10 * time.Second
 	// lockTimeout is how long to wait while another command starts fleet-host.
 	lockTimeout = startTimeout + 5*time.Second
-	// waitDelay is how long the standard error of a private fleet-host is still read after
-	// fleet-host has ended.
+	// waitDelay is how long to keep reading a private fleet-host's standard error after it exits.
 	waitDelay = time.Second
 )
 
@@ -211,8 +210,8 @@ func ready(ctx context.Context, out io.Reader) (*Ready, error) {
 	}
 }
 
-// private is a fleet-host for this process only. This process holds the write end of a pipe to the
-// standard input of fleet-host. When this process exits, fleet-host reads EOF and exits too.
+// private is a fleet-host that serves only this process. Its standard input is a pipe from this process. When
+// this process exits, fleet-host reads EOF and exits too.
 type private struct {
 	cmd   *exec.Cmd
 	death io.Closer

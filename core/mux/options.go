@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/operator"
 )
 
-// OptionsOf returns the options for a command. Commands with the same state and plugins
-// share a fleet-host, unless --no-mux is given.
+// OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
+// plugin directories, unless --no-mux is given.
 func OptionsOf(c *command.Call) (Options, error) {
 	program, err := Executable()
 	if err != nil {
@@ -38,8 +38,8 @@ func OptionsOf(c *command.Call) (Options, error) {
 	return o, nil
 }
 
-// hasTerminal reports whether the process has a terminal. Without a terminal, for example under
-// cron, a command must not start a process that outlives it.
+// hasTerminal reports whether the process has a controlling terminal. Without one, for example under cron, a
+// command must not leave a background process behind.
 func hasTerminal() bool {
 	f, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {

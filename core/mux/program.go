@@ -22,6 +22,6 @@ func Executable() (string, error) {
 	return program, nil
 }
 
-// BuildOf returns the build of a fleet-host program. If the program does not exist, its build
-// is treated as older than all others.
+// BuildOf identifies the fleet-host executable at the given path. A missing executable is treated as older
+// than all others.
 func BuildOf(program string) Build { return Build{Program: quick.Build(program)} }

@@ -38,7 +38,7 @@ const (
 	OpStatus  = "status"    // a list of the open connections
 	OpStop    = "stop"      // ends fleet-host
 	OpForget  = "forget"    // closes the SSH connections to one plane's machines and drops their API tokens
-	OpRun     = quick.OpRun // a command that fleet-host runs for the program fleet; see package quick
+	OpRun     = quick.OpRun // a command to run on behalf of the fleet launcher; see package quick
 )
 
 // MaxMessage limits a message, in bytes.
@@ -61,8 +61,7 @@ type Hello struct {
 	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
 	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
 
-	// Updates is the person's setting for automatic updates. Artifacts is an additional directory
-	// with artifacts.
+	// Updates is the value of --updates. Artifacts names an additional directory to search for artifacts.
 	Updates   string `json:"updates,omitempty"`
 	Artifacts string `json:"artifacts,omitempty"`
 }
@@ -71,7 +70,7 @@ type Hello struct {
 // Superseded is set.
 type Answer struct {
 	Note string `json:"note,omitempty"` // a message for the person, with -v
-	// Said is the standard error output of a program that makes the connection, such as a ProxyCommand.
+	// Said holds the error output from a connection helper, such as a ProxyCommand.
 	Said []byte `json:"said,omitempty"`
 	// Need asks the client to send the route (sshconfig.Chain) as its next message.
 	Need bool `json:"need,omitempty"`
@@ -94,7 +93,8 @@ type Build struct {
 	Program int64 `json:"program"`
 }
 
-// Supersedes reports whether b is newer than old. A client of build b then needs a new fleet-host.
+// Supersedes reports whether b is newer than "old". A client starts a new fleet-host if its build supersedes
+// the running one.
 func (b Build) Supersedes(old Build) bool { return b.Program > old.Program }
 
 // KeyOf returns the digest of a route. It covers the host, port, user, keys, ssh-agent

@@ -13,7 +13,7 @@ import (
 // the plane (R37). Each machine has a file of its own, because fleet compares the address at every
 // three-way match and a person can have thousands of machines.
 type Address struct {
-	Name string `json:"name,omitempty"` // the machine's name when a person entered the address; otherwise empty
+	Name string `json:"name,omitempty"` // the machine's name; set only for manually entered addresses
 	// Value is the text of an order.Address. It is empty if the agent is too old for orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
@@ -29,7 +29,7 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 	return a, durable.ReadJSON(filepath.Join(p.dir, addressDir, machine), &a)
 }
 
-// KeepAddress records the address of a machine. It writes nothing if the same address is recorded.
+// KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
 func (p *Plane) KeepAddress(machine string, a Address) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -44,9 +44,9 @@ func (p *Plane) KeepAddress(machine string, a Address) error {
 	return writeJSON(filepath.Join(dir, machine), a)
 }
 
-// LearnAddress records what a machine reported in a three-way match: its address, and the version of its
-// agent. If the machine reports no address, the stored address is kept unless the version has changed,
-// because an agent that has just started does not report its address yet.
+// LearnAddress stores the order address and agent version that a machine reported in a three-way match. An
+// agent reports an empty address just after it starts, so an empty value overwrites the stored address only if
+// the version has changed.
 func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	known, err := p.Address(machine)
 	if err != nil {
@@ -58,8 +58,8 @@ func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	return known, p.KeepAddress(machine, known)
 }
 
-// copyAddresses copies the addresses that p lacks from another login. It continues after a failure and
-// returns the first error.
+// copyAddresses copies order addresses from another login, without overwriting existing ones. It continues
+// after a failure and returns the first error.
 func (p *Plane) copyAddresses(from *Plane) error {
 	all, err := os.ReadDir(filepath.Join(from.dir, addressDir))
 	if os.IsNotExist(err) {

@@ -66,9 +66,8 @@ func (d Dirs) State() (string, error) {
 	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 
-// Cache returns the cache directory. It returns an error if the directory would be in the home
-// directory of another user, as after sudo. That user could not use a directory that this process
-// creates.
+// Cache returns the cache directory. It refuses a location that belongs to another user, as can happen under
+// sudo. A directory created there would be unusable for that user.
 func (d Dirs) Cache() (string, error) {
 	h, err := d.xdg("XDG_CACHE_HOME", ".cache")
 	if err != nil {
@@ -100,8 +99,8 @@ func (d Dirs) Runtime() (string, error) {
 	return dir, nil
 }
 
-// private creates the directory if it is missing. It refuses a symbolic link, and a directory
-// that belongs to another user or that others can open.
+// private creates the directory if it is missing. An existing directory must belong to this user, must be
+// inaccessible to others, and must not be a symbolic link.
 func (d Dirs) private(dir string) (string, error) {
 	// Usually the directory exists. This fast path matters, because one command calls this method several
 	// times.

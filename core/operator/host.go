@@ -17,10 +17,10 @@ type Host struct {
 	Scope       string // the scope of the machine's service, if the argument names a machine
 }
 
-// FindHost interprets a HOST argument and the ssh flags of the command line. The exact name or ID of a
-// linked machine resolves to that machine's link. However, the argument is treated as an SSH destination if
-// the SSH configuration has a host of that name, or if a flag other than -i describes the connection.
-// FindHost never asks the plane.
+// FindHost resolves a HOST argument and its ssh flags without asking the plane. If the argument is the exact
+// name or ID of a linked machine, the result comes from that machine's link. There are two exceptions, in
+// which the argument remains an SSH destination: the SSH configuration has a host with that name, or an ssh
+// flag other than -i is given.
 func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (Host, error) {
 	typed, route := Host{Destination: word, Flags: flags}, flags
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Link records the SSH destination of a machine. The plane never learns it.
+// Link records a machine's SSH destination. Links are never sent to the plane.
 type Link struct {
 	Machine  string        `json:"machine"`
 	Name     string        `json:"name"` // the last known name of the machine
@@ -25,7 +25,7 @@ type Link struct {
 	Manager  string        `json:"service_manager"`
 	Artifact string        `json:"artifact"`       // content hash of the version last installed
 	Last     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
-	At       wire.TimeText `json:"at,omitempty"`   // time of Last, RFC 3339
+	At       wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
 	Audience string        `json:"audience,omitempty"`
 }
 
@@ -82,7 +82,7 @@ func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Lin
 	})
 }
 
-// copyLinks copies the links that p lacks from another login.
+// copyLinks copies links from another login, without overwriting existing ones.
 func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	links, err := from.Links()
 	if err != nil || len(links) == 0 {
@@ -106,8 +106,8 @@ func (p *Plane) RemoveLinks(ctx context.Context, machines []string) error {
 	})
 }
 
-// FindLink returns the link for an exact ID, an exact name or, if exact is false, a unique
-// prefix of either. Several matches are a usage error.
+// FindLink looks up a link by machine ID or name. Unless "exact" is set, a unique prefix also matches. If
+// several links match, FindLink returns a usage error.
 func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
 	matches := []func(*Link) bool{
 		func(l *Link) bool { return l.Machine == machine },

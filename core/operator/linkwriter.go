@@ -14,7 +14,7 @@ import (
 // not compete with itself for the file lock. Each change is durable when updateLinks returns.
 type linkWriter struct {
 	writing sync.Mutex // held during a write; guards linkChange.err
-	mu      sync.Mutex // guards waiting
+	mu      sync.Mutex // guards the "waiting" field
 	waiting []*linkChange
 }
 

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Connect returns the plane that the call selects, and a client with the stored login session
-// or the token in --token-file.
+// Connect returns the selected plane and a client for it. The client authenticates with the token in
+// --token-file if that flag is set, and otherwise with the stored login session.
 func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	p, err := CurrentPlane(c)
 	if err != nil {

@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/core/planeclient"
 )
 
-// A URL and a pin identify a plane, so a computer with a token needs no login.
+// A URL and a pin are enough to identify a plane, so an automation token can be used without logging in first.
 //
 // The invariants: fleet stores a root certificate only after the plane has presented a chain that matches
 // the pin, and sends no token before that. A pin is never ignored. Only `fleet login` can replace the root
 // certificate that is stored with a login, so a stray variable cannot send the login session to another
 // server.
 
-// RootsOfPin returns the root certificate that the plane presents for a pin, in PEM. The pin "system"
-// stands for the root certificates of the operating system.
+// RootsOfPin fetches the plane's root certificate, verifies it against the pin, and returns it as PEM. The
+// special pin "system" selects the operating system's root certificates.
 func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 	if pin == planeclient.SystemRoots {
 		return pin, nil
@@ -28,8 +28,8 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 	return planeclient.VerifyPin(ctx, url, pin)
 }
 
-// openPinned is like OpenPlane, but fetches and stores the root certificate of a plane that this
-// computer does not know. The plane does not become the default.
+// openPinned is like OpenPlane, but also accepts a plane that this computer does not know yet. It then fetches
+// and stores the plane's root certificate. The default plane does not change.
 func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
 	p, err := d.OpenPlane(url)
 	switch {
@@ -66,7 +66,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
 }
 
 func differsFromLogin(url string) error {
-	return fault.New(fault.Refused, "plane_pin_mismatch", "the pin does not match the root certificate of your login at %s", url).
+	return fault.New(fault.Refused, "plane_pin_mismatch", "the pin does not match the root certificate that was stored when you logged in to %s", url).
 		WithHint("fleet config shows where the pin is set; if the pin is correct, run fleet login with it")
 }
 

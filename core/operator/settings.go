@@ -39,7 +39,7 @@ const (
 	UpdatesNever     = "never"
 )
 
-// file is config.toml. Each key sets the flag with the same name, with - instead of _.
+// file is the schema of config.toml. Each key sets the corresponding flag: for example, ca_pin sets --ca-pin.
 type file struct {
 	Plane     *string `toml:"plane"`
 	CAPin     *string `toml:"ca_pin"`
@@ -129,8 +129,8 @@ func SSHFlags() []cli.Flag {
 	}
 }
 
-// SSHOptions returns the values of SSHFlags with absolute paths. A link stores these values, and
-// later commands that use the link can run in other directories.
+// SSHOptions returns the values of SSHFlags, with all paths made absolute. The values are stored in links,
+// which must work from any directory.
 func SSHOptions(c *command.Call) sshconfig.Flags { return SSHOptionsAsGiven(c).Absolute() }
 
 // SSHOptionsAsGiven returns the values of SSHFlags with paths as they were typed.

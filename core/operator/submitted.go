@@ -80,8 +80,8 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 	return err
 }
 
-// copySubmitted adds the commands that another login has recorded, and returns the first error. It
-// creates hard links: they keep the age of each command, and thousands of them take little time.
+// copySubmitted copies the recorded order commands from another login, and returns the first error. It uses
+// hard links, which are fast to create and preserve the modification times.
 func (p *Plane) copySubmitted(from *Plane) error {
 	all, err := os.ReadDir(filepath.Join(from.dir, submittedDir))
 	if os.IsNotExist(err) {
@@ -99,7 +99,7 @@ func (p *Plane) copySubmitted(from *Plane) error {
 	return cmp.Or(err, p.SweepSubmitted(time.Now()))
 }
 
-// subdir returns a private directory in the directory of the plane.
+// subdir returns a private subdirectory for this plane's state, creating it if necessary.
 func (p *Plane) subdir(name string) (string, error) {
 	return Dirs{UID: os.Getuid()}.private(filepath.Join(p.dir, name))
 }

@@ -9,12 +9,12 @@ import (
 	"fleet.example/fleet/core/planeclient"
 )
 
-// URLs are the URLs of a plane that the person has named or signed on this computer. The plane also reports
-// its URLs, but a compromised plane could report another plane's URLs. The list is stored separately, in
-// urls.json, because older versions of fleet refuse unknown fields in plane.json.
+// URLs lists the plane URLs that the person has typed or signed on this computer. fleet cannot rely on the
+// plane's own list, because a compromised plane could claim another plane's URLs. The data has its own file,
+// urls.json, because older versions of fleet reject unknown fields in plane.json.
 type URLs struct {
 	Known []string `json:"known"`
-	// To is the URL to which the person last moved the plane, or "".
+	// To is the target of the person's most recent URL rotation, or "" if there was none.
 	To string `json:"to,omitempty"`
 }
 
@@ -30,10 +30,9 @@ func (p *Plane) URLs() (URLs, error) {
 	return u, err
 }
 
-// otherLogins returns the logins of the person at other URLs of this plane, for example from before
-// somebody moved the plane. Two logins belong to the same plane if fleet trusts the same root
-// certificate for both, because each plane creates its own. Planes with a public certificate cannot
-// be compared in this way.
+// otherLogins returns the logins that are stored under this plane's other URLs, for example from before the
+// plane moved. Each plane creates its own root certificate, so logins that share a root belong to the same
+// plane. For a plane with a publicly trusted certificate, otherLogins returns nil.
 func (p *Plane) otherLogins() (all []*Plane) {
 	if p.RootsPEM() == planeclient.SystemRoots {
 		return nil
@@ -51,8 +50,8 @@ func (p *Plane) otherLogins() (all []*Plane) {
 	return all
 }
 
-// KeepURLs adds URLs of the plane that the person has named or signed. If "to" is not empty, it is recorded
-// as the URL to which the person is moving the plane.
+// KeepURLs records plane URLs that the person has typed or signed. If "to" is not empty, it is also recorded
+// as the target of the current URL rotation.
 func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
 	var u URLs
 	return durable.UpdateJSON(ctx, p.file("urls.json"), &u, func() error {

@@ -80,7 +80,7 @@ func bundleSigners(c *command.Call, p *operator.Plane) (artifact.Signers, error)
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fault.Usagef("the public key of your login is not stored").WithHint("log in again, or name the signers with --signers FILE")
+		return nil, fault.Usagef("this computer has not stored your public login key").WithHint("log in again, or name the signers with --signers FILE")
 	}
 	return artifact.ParseSigners(keys)
 }

@@ -219,7 +219,7 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		why = err.Error()
 	}
 	return order.Address{}, fault.New(fault.Refused, "no_address", "the order address of %s is not known, and fleet cannot ask the machine: %s", at.Label(), why).
-		WithHint("run agentd id --audience on the machine, and then here: fleet host audience %s VALUE", name)
+		WithHint("run agentd id --audience on the machine, and then run this on your computer: fleet host audience %s VALUE", name)
 }
 
 // recordAddress records a machine's order address after a three-way match.

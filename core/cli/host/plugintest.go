@@ -156,7 +156,7 @@ func (e *env) printTest(doc catalog.TestDoc) error {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
 	}
 	if doc.Host == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.call.WantsJSON() {
-		e.call.Notef("This test has started no service, so the plugin can still fail on a machine.\nhint: fleet plugin test %s --host HOST", command.Quote(e.call.Arg(0)))
+		e.call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST", command.Quote(e.call.Arg(0)))
 	}
 	return nil
 }

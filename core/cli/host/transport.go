@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/transports/direct"
 )
 
-// transport starts a transport plugin. Only the "direct" transport runs in this process. It just connects
-// by TCP, and starting a plugin process would take longer than connecting.
+// transport starts a transport plugin. The "direct" transport is an exception and runs in this process,
+// because starting a plugin would take longer than opening its TCP connection.
 func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
 	if name == direct.Describe("").Name {
 		return ownDirect{th}, nil
@@ -30,8 +30,7 @@ func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detac
 	return conn, true, err
 }
 
-// Dir returns "", because this transport needs no directory. Only transports over jump hosts need
-// one, for the sockets of ssh-agents.
+// Dir returns "". Only transports that use jump hosts need a directory, to hold their ssh-agent sockets.
 func (ownDirect) Dir() string { return "" }
 
 func (ownDirect) Close() error { return nil }

@@ -27,7 +27,7 @@ func runTrust(ctx context.Context, e *env, c *command.Call) error {
 	return e.trustHost(ctx, h, by)
 }
 
-// trustDoc is fleet.trust/v1.
+// trustDoc is the JSON document with the schema fleet.trust/v1.
 type trustDoc struct {
 	Schema string          `json:"schema"`
 	Pins   []hostkey.Entry `json:"pins"`
@@ -53,7 +53,7 @@ func runTrustList(_ context.Context, e *env, c *command.Call) error {
 	return c.Stdout.Columns(rows)
 }
 
-// runTrustRemove accepts a destination, or a host as `fleet trust ls` shows it.
+// runTrustRemove removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
 func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 	if err := checkSSH(c); err != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// runUninstall treats its argument as a HOST only if it cannot be a MACHINE, so that a mistyped name
-// never reaches a host.
+// runUninstall treats the argument as a HOST only if the command line rules out a MACHINE. Otherwise a
+// mistyped machine name could be used as an SSH destination.
 func runUninstall(ctx context.Context, e *env, c *command.Call) error {
 	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
 		return uninstallHost(ctx, e, c)
@@ -28,7 +28,7 @@ func uninstallHost(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	if len(c.Args) != 1 || filter != (wire.MachineFilter{}) || slices.ContainsFunc([]string{"all", "parallel", "max-failed", "dry-run"}, c.Given) {
-		return fault.Usagef("an uninstall by SSH destination takes one HOST, and no selector, --parallel, --max-failed or --dry-run")
+		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --parallel, --max-failed or --dry-run")
 	}
 	o := install.Options{Host: destination(c), SSH: e.sshFlags(), Scope: c.String("scope")}
 	if o.Confirm, err = confirmation(c); err != nil {
@@ -40,7 +40,7 @@ func uninstallHost(ctx context.Context, e *env, c *command.Call) error {
 	p, client, err := e.plane()
 	if err == nil {
 		defer client.Close()
-	} else { // continue without a login; the "delete" step reports that the record stays
+	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}
 	in, err := e.installer(p, client)

@@ -16,15 +16,13 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// The shared server updates machines automatically, in the background. An update therefore never
-// delays a command, and never changes its output or exit code. A server that belongs to a single
-// command makes no updates, because it ends with the command.
+// The shared server runs automatic updates in the background, so they never delay a command or affect its
+// output or exit code. A private server runs no updates, because it exits with its command.
 const (
 	// upkeepAfter is the delay after a new connection, so that an update does not slow down the
 	// first command.
 	upkeepAfter = 2 * time.Second
-	// upkeepEvery is how often the server checks whether the sessions that defer an update have
-	// ended.
+	// upkeepEvery is how often the server checks whether a machine with a deferred update has become idle.
 	upkeepEvery = 10 * time.Second
 	// upkeepsAtOnce limits the number of concurrent updates.
 	upkeepsAtOnce = 2
@@ -38,8 +36,8 @@ type upkeep struct {
 
 func newUpkeep(e *env) *upkeep { return &upkeep{e, make(chan struct{}, upkeepsAtOnce)} }
 
-// attend updates a machine when no session runs there, if this computer has a newer version
-// and --updates allows it.
+// attend updates a machine once it is idle, provided that a newer version is available and --updates allows
+// the update.
 func (u *upkeep) attend(ctx context.Context, m server.Upkept) {
 	when := m.Hello.Updates
 	if when != operator.UpdatesOnConnect && when != operator.UpdatesNotice || !pause(ctx, upkeepAfter) {

@@ -18,8 +18,8 @@ const sendTime = 10 * time.Second
 
 var errForeign = errors.New("another account serves the socket")
 
-// dial connects to a socket that a process of this account serves. Each read times out after 3
-// seconds (First), until the caller removes the timeout with patient().
+// dial connects to a socket, and verifies that the server runs under the same account. Reads time out after
+// the duration First, until the caller removes the timeout with patient().
 func dial(path string) (file, error) {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
@@ -54,7 +54,7 @@ func limit(fd, option int, d time.Duration) error {
 	return syscall.SetsockoptTimeval(fd, syscall.SOL_SOCKET, option, &t)
 }
 
-// pollfd is struct pollfd of poll(2).
+// pollfd mirrors struct pollfd from poll(2).
 type pollfd struct {
 	fd              int32
 	events, revents int16

@@ -8,9 +8,8 @@ import (
 	"syscall"
 )
 
-// Places returns the directories that can contain the other programs of fleet and its artifacts, in
-// the order of the search. exe is the running program. If it is in PREFIX/bin, the second place is
-// PREFIX/lib/fleet.
+// Places returns the directories to search for fleet's helper programs and artifacts, in order. The search
+// starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
 func Places(exe string) []string {
 	own := path.Dir(resolved(exe))
 	places := []string{own}
@@ -25,8 +24,8 @@ func Places(exe string) []string {
 	return places
 }
 
-// Helper looks for another program of fleet in Places. If the program is missing, searched lists the
-// directories, for an error message.
+// Helper looks for one of fleet's helper programs in Places. If the program is missing, "searched" lists the
+// directories for use in an error message.
 func Helper(exe, name string) (program string, found bool, searched string) {
 	for i, dir := range Places(exe) {
 		if program = path.Join(dir, name); Build(program) != 0 {
@@ -68,8 +67,8 @@ func Socket(getenv func(string) string, dir, program string) string {
 	return path.Join(dir, "mux-"+strconv.FormatUint(sum, 16)+".sock")
 }
 
-// Dir returns the person's directory for sockets: $XDG_RUNTIME_DIR/fleet, otherwise
-// /run/user/UID/fleet, otherwise /tmp/fleet-UID. Package operator creates and checks it.
+// Dir returns the directory for the person's sockets. In order of preference, that is $XDG_RUNTIME_DIR/fleet,
+// /run/user/UID/fleet or /tmp/fleet-UID. Package operator creates and checks the directory.
 func Dir(getenv func(string) string, uid int) string {
 	id := strconv.Itoa(uid)
 	for _, base := range []string{getenv("XDG_RUNTIME_DIR"), "/run/user/" + id} {

@@ -59,18 +59,18 @@ import (
 	"fleet.example/fleet/core/wire/sessionid"
 )
 
-// First is how long this program waits for Begin. After that, fleet-front runs the command, because
-// it can show the person the reason for the delay.
+// First is how long this program waits for Begin before it hands the command to fleet-front. Unlike this
+// program, fleet-front can show the reason for a delay.
 const First = 3 * time.Second
 
 const (
-	// patience is how long this program still waits for fleet-host after a second interrupt. Then
-	// it exits, and the command continues.
+	// patience is how long this program waits for fleet-host after a second interrupt, before it exits and
+	// leaves the remote command running.
 	patience    = 2 * time.Second
 	interrupted = 130 // the same as fault.Interrupted
 	failure     = 1   // the same as fault.Failure
-	// bulk is the minimum length of output, in bytes, that fleet moves from the pipe to its
-	// destination without reading it. Shorter output is read and written.
+	// bulk is the size, in bytes, from which a piece of output is spliced directly from the pipe to its
+	// destination. Smaller pieces are copied through a buffer.
 	bulk = 16 << 10
 	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. fleet-host can then
 	// write a whole batch of output without waiting for fleet.
@@ -81,8 +81,8 @@ const (
 	keptInput = 512 << 10
 )
 
-// Try runs the command through fleet-host if possible. If done is false, fleet-front must run the
-// command line that Try returns in goOn. widen() lets this program use all processors.
+// Try runs the command through fleet-host if possible. If "done" is false, the caller must run fleet-front
+// with the command line in goOn. widen() lets this program use all processors.
 func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 	exe, err := os.Executable()
 	if err != nil {
@@ -114,7 +114,7 @@ type attempt struct {
 	begun    atomic.Bool
 	at       int64         // the offset of the next byte of the session's output
 	failed   syscall.Errno // the error of a failed write
-	enlarged bool          // the pipe has the size pipeSize
+	enlarged bool          // the pipe has been enlarged to pipeSize
 
 	reading sync.Mutex // held while standard input is read
 	read    int64      // how many bytes of standard input were read
@@ -176,8 +176,8 @@ func Signals() []os.Signal {
 	return all
 }
 
-// Twice is the time within which a repetition of the same signal is ignored. timeout(1) sends its
-// signal to the process and then to its process group, so fleet gets it twice for a single interrupt.
+// Twice is the window in which a repeated signal is ignored. timeout(1) signals both the process and its
+// process group, so fleet receives two signals for a single interrupt.
 const Twice = 100 * time.Millisecond
 
 // RejoinFlag is a flag of `fleet exec`. With it, fleet-front continues a command after fleet-host
@@ -187,8 +187,8 @@ const Twice = 100 * time.Millisecond
 // descriptor of an open file that holds the tail of that input, or 0.
 const RejoinFlag = "rejoin"
 
-// isExec reports whether the command is `fleet exec`. fleet-host runs no other command that starts
-// a session.
+// isExec reports whether the command is `fleet exec`. Of the commands that fleet-host runs, only exec starts a
+// session.
 func (a *attempt) isExec() bool {
 	end := slices.Index(a.args, "--")
 	return end > 0 && slices.Contains(a.args[:end], "exec")
@@ -250,12 +250,12 @@ func (a *attempt) ask(built int64) error {
 	}
 	a.pipe = file(ends[0])
 	syscall.CloseOnExec(ends[0])
-	err = syscall.SetNonblock(ends[1], true) // fleet-host waits for many pipes at once
+	err = syscall.SetNonblock(ends[1], true) // so that fleet-host can poll the pipe
 	if err == nil {
 		_, err = a.socket.Write(hello(built))
 	}
 	if err == nil {
-		request = append([]byte{0}, request...) // the pipe comes with this byte; see mux.Take
+		request = append([]byte{0}, request...) // this byte carries the pipe's descriptor; see mux.Take
 		var n int
 		if n, err = syscall.SendmsgN(int(a.socket), request, syscall.UnixRights(ends[1]), nil, 0); err == nil {
 			_, err = a.socket.Write(request[n:])
@@ -273,9 +273,9 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 	return err
 }
 
-// relay forwards signals to fleet-host until their channel is closed. After the second signal, or
-// after SIGHUP, fleet-host leaves the command running and ends the connection. If it does not do so
-// in time, this process exits. It also exits if nobody reads its output after the first signal.
+// relay forwards signals to fleet-host until the channel is closed. After a second signal or a SIGHUP,
+// fleet-host should disconnect and leave the command running. If fleet-host takes too long, relay exits this
+// process. relay also exits the process if the output stalls after the first signal.
 func (a *attempt) relay(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)
@@ -417,10 +417,9 @@ func errno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// unwritten returns the result of a command whose output cannot be written. If the reader of the
-// output has closed its pipe, as head(1) does, unwritten returns the exit code that a local command
-// would have if SIGPIPE killed it. After any other failure, fleet-front continues the command if it can.
-// unwritten then returns the error, for fleet-front to report.
+// unwritten decides what happens after writing the output has failed. If the reader closed the pipe, as
+// head(1) does, the result is the exit code for SIGPIPE. For other failures, unwritten returns the error so
+// that fleet-front takes over. If fleet-front cannot continue the command, unwritten prints the error itself.
 func (a *attempt) unwritten() (exit int, err error) {
 	exec := a.isExec()
 	if a.failed == syscall.EPIPE && (exec || a.at > 0) {
@@ -433,9 +432,8 @@ func (a *attempt) unwritten() (exit int, err error) {
 	return failure, nil
 }
 
-// feed reads and sends one piece of standard input for each byte that fleet-host sends over the
-// socket. This goroutine ends only with the process, because nothing can interrupt the wait for
-// input.
+// feed sends standard input to fleet-host, which requests each piece by writing one byte to the socket.
+// Waiting for input cannot be interrupted, so this goroutine may run until the process exits.
 func (a *attempt) feed() {
 	a.socket.patient()
 	buf := make([]byte, MaxInput)

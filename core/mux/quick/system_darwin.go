@@ -25,7 +25,7 @@ func await(fd int) {
 // move always fails, because macOS has no splice(2).
 func move(int, int, int64) (int64, error) { return 0, syscall.ENOTSUP }
 
-// xucred is struct xucred of sys/ucred.h.
+// xucred mirrors struct xucred from sys/ucred.h.
 type xucred struct {
 	version uint32
 	uid     uint32
@@ -33,7 +33,7 @@ type xucred struct {
 	groups  [16]uint32
 }
 
-// Constants of sys/un.h.
+// Constants from sys/un.h.
 const (
 	solLocal      = 0
 	localPeerCred = 1

@@ -24,10 +24,10 @@ const (
 	BeginRead = 'i' // the same, for a command that reads standard input
 )
 
-// A frame consists of a kind and a number. fleet-host writes these kinds to the pipe; the comments say
-// what the number means. Output and notices directly follow their frame.
+// A frame consists of a kind and a number. fleet-host writes the following kinds to the pipe. The comment on
+// each kind explains its number. For output and notices, the data follows directly after the frame.
 const (
-	Stdout = 'o' // number of bytes of the session's standard output
+	Stdout = 'o' // length of the session output that follows, in bytes
 	Stderr = 'e'
 	Notice = 'n' // number of bytes in a message from fleet-host itself, for standard error
 	Gap    = 'g' // number of bytes of output that are missing because the machine deleted them
@@ -36,7 +36,7 @@ const (
 
 // The fleet program sends these kinds of frame over the socket; the comments say what the number means.
 const (
-	Go     = 'r' // no number; fleet catches signals now, so fleet-host can start the session
+	Go     = 'r' // number unused; tells fleet-host that signal handlers are installed and the session can start
 	Signal = 'k' // the number of a signal
 	Failed = 'f' // errno from a failed write to standard output or standard error
 	Input  = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input
@@ -87,8 +87,8 @@ type Request struct {
 	Environ []string
 }
 
-// message returns the request as one message. Its strings come from the operating system, so they
-// contain no zero bytes.
+// message encodes the request, using NUL bytes as separators. Arguments, paths and environment variables
+// cannot contain NUL.
 func (r Request) message() []byte {
 	return message(strings.Join(slices.Concat([]string{r.Session, r.Dir, strconv.Itoa(r.Width), strconv.Itoa(len(r.Args))}, r.Args, r.Environ), "\x00"))
 }
@@ -117,7 +117,7 @@ func ParseRequest(text string) (*Request, error) {
 // ErrRequest means that a request is invalid.
 var ErrRequest = errors.New("malformed request")
 
-// Getenv returns a variable from the environment of the program fleet.
+// Getenv looks up a variable in the client's environment.
 func (r *Request) Getenv(name string) string {
 	for _, kv := range slices.Backward(r.Environ) { // if a variable is set twice, the last value wins
 		if k, v, ok := strings.Cut(kv, "="); ok && k == name {

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// maxEarly limits the output that is kept until Begin, in bytes. A pipe has room for that much, so
-	// Begin can write it without waiting for the client.
+	// maxEarly is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
+	// Begin never blocks on the client when it flushes the buffer.
 	maxEarly = 32 << 10
 	// maxCollected limits how much output is collected before it is written to the pipe, in bytes.
 	maxCollected = 256 << 10
@@ -54,8 +54,8 @@ type Call struct {
 	frame  []byte // space for a frame header, followed by the collected output
 }
 
-// call runs the command of one client. If it returns before Call.Begin, the client runs the command
-// itself.
+// call runs a command on behalf of a client. If it returns without calling Call.Begin, the client falls back
+// to running the command itself.
 func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	socket, ok := conn.(*net.UnixConn)
 	if !ok || s.Run == nil || h.Build.Program != s.Build.Program {
@@ -80,7 +80,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	defer cancel()
 	c := &Call{Request: req, server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
 		input: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
-	end := context.AfterFunc(ctx, func() { pipe.Close() }) // interrupts a write that waits because the client's terminal accepts no output
+	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 	var wg sync.WaitGroup
 	defer func() { conn.Close(); wg.Wait() }()
@@ -99,8 +99,8 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runGuarded calls Config.Run. If Run panics, runGuarded returns ok=false. A panic therefore ends only this
-// command in fleet-host, and fleet-front takes the command over.
+// runGuarded calls Config.Run, and returns ok=false if Run panics. fleet-host's other commands keep running,
+// and fleet-front takes over the one that panicked.
 func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		if !ok {
@@ -159,10 +159,10 @@ func (c *Call) Begun() bool {
 	return c.begun
 }
 
-// Begin waits until the client is ready, and then tells it that the session starts. "input" says
-// whether the command reads standard input. If Begin returns an error, the command must not start
-// anything. Otherwise it returns the session's ID and context. If the client cannot write the output,
-// that context ends, and its cause is an agentclient.ErrOutput.
+// Begin waits until the client is ready, announces the start of the session, and returns the session's ID and
+// context. "input" says whether the command reads standard input. If Begin fails, the command must not start
+// anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutput as
+// its cause.
 func (c *Call) Begin(ctx context.Context, input bool) (session string, within context.Context, err error) {
 	select {
 	case <-c.ready:
@@ -204,9 +204,8 @@ func (c *Call) Stream() {
 // Stderr returns the writer for the standard error of the session.
 func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
 
-// errDown means that there is no SSH connection to the machine, and that the command has not begun.
-// fleet-front then runs the command and opens the connection, because it can show the person what
-// happens.
+// errDown means that the command has not begun and there is no SSH connection to the machine. The command is
+// then left to fleet-front, which can show messages to the person while it connects.
 var errDown = errors.New("there is no connection")
 
 // Do is like mux.Server.Do, but this process serves the request itself. Hello.Key must be the key
@@ -263,11 +262,10 @@ func (c *Call) Gap(n int64) {
 	c.pipe.Write(quick.AppendFrame(nil, quick.Gap, n))
 }
 
-// Writer returns a writer to one of the client's streams: quick.Stdout, quick.Stderr or
-// quick.Notice. After Begin, output is collected until Flush is called or maxCollected is reached,
-// but a notice is written at once. Before Begin, the writer keeps up to maxEarly bytes. If the
-// command ends without Begin, they are dropped, because fleet-front runs the command again and
-// prints the same output.
+// Writer returns a writer for one of the client's streams: quick.Stdout, quick.Stderr or quick.Notice. Before
+// Begin, up to maxEarly bytes are buffered. If Begin is never called, this buffer is discarded, because
+// fleet-front reruns the command. After Begin, notices are written at once, and other output is buffered until
+// Flush is called or maxCollected is reached.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
 type writer struct {
@@ -352,8 +350,7 @@ func (c *Call) flush() error {
 	return nil
 }
 
-// Input returns the client's standard input. The client reads its input only when this reader is
-// read.
+// Input returns the client's standard input. Data is fetched on demand, so the client never reads ahead.
 func (c *Call) Input() io.Reader { return &input{call: c} }
 
 type input struct {

@@ -21,7 +21,7 @@ import (
 // security key.
 const dialTimeout = 3 * time.Minute
 
-// sharedConn is the connection for one route. If the connection is lost, the next client dials it again.
+// sharedConn is the SSH connection for one route. If the connection is lost, the next client reconnects.
 type sharedConn struct {
 	server *Server
 	key    string
@@ -31,10 +31,10 @@ type sharedConn struct {
 	route   *sshconfig.Chain // nil until a client has sent it
 	conn    *ssh.Conn
 	dead    <-chan struct{}
-	trust   string // the mark that Config.Trusted returned last
+	trust   string // snapshot of the pins, from the last call to Config.Trusted
 	attempt *attempt
 	awaited <-chan struct{} // the channel on which expectAnswer waits for incoming data
-	output  *dialOutput     // stderr of the programs that made conn; the next dial forwards the unsent part
+	output  *dialOutput     // stderr from conn's helper programs; any unsent part is shown during the next dial
 	failed  error           // why the connection is down, for mux.OpStatus
 	since   time.Time       // when the connection entered its current state
 	used    time.Time
@@ -53,7 +53,7 @@ type attempt struct {
 	err     error
 	waiting int
 	cancel  context.CancelFunc
-	dropped string // the reason, if drop canceled the dial
+	dropped string // why drop() canceled the dial; empty if it did not
 	output  *dialOutput
 }
 
@@ -146,7 +146,7 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 	return t.conn, err
 }
 
-// stopWaiting cancels a dial if nobody else waits for it. The caller holds w.mu.
+// stopWaiting removes one waiter from a dial, and cancels the dial if none are left. The caller holds w.mu.
 func (w *sharedConn) stopWaiting(t *attempt) {
 	if t.waiting--; t.waiting == 0 {
 		t.cancel()
@@ -218,8 +218,8 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	return t
 }
 
-// discard closes the connection and its agents in the background. It closes the
-// connection first, because closing a stream on a lost connection can be slow. The caller holds w.mu.
+// discard closes the SSH connection and the agents' spare streams in the background. The connection is closed
+// first, because closing a stream on a dead connection can be slow. The caller holds w.mu.
 func (w *sharedConn) discard() {
 	conn, agents := w.conn, w.agents
 	if conn == nil && len(agents) == 0 {
@@ -231,7 +231,7 @@ func (w *sharedConn) discard() {
 	w.agents = map[agentKey]*agent{}
 	w.server.wg.Go(func() {
 		if conn != nil {
-			conn.Close() // Close waits until the programs that made the connection have ended
+			conn.Close() // waits for helper programs, such as a ProxyCommand, to exit
 		}
 		for _, g := range agents {
 			g.end()
@@ -268,7 +268,7 @@ func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(str
 	return g
 }
 
-// forget closes the connections that were used for a plane.
+// forget closes all connections to the given plane's machines.
 func (s *Server) forget(plane string) {
 	s.mu.Lock()
 	conns := s.list()

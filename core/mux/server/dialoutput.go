@@ -5,13 +5,12 @@ import (
 	"sync"
 )
 
-// maxDialOutput limits the output that is stored for one dial, in bytes. If there is more, only the end
-// is stored, because it explains a failure.
+// maxDialOutput limits the stored output for one dial, in bytes. The oldest output is dropped first, because
+// the last lines usually explain a failure.
 const maxDialOutput = 32 << 10
 
-// dialOutput holds the standard error of programs that make a connection, such as a ProxyCommand. Every
-// client that waits for the connection gets all of this output, including the part written before the
-// client began to wait.
+// dialOutput holds the error output from connection helpers, such as a ProxyCommand. Every client that waits
+// for the connection receives all of this output, even if it started waiting late.
 type dialOutput struct {
 	mu     sync.Mutex
 	text   []byte

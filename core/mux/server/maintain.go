@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	// minSleep is the threshold for detecting a suspend. If the wall clock gains more than minSleep on the
-	// monotonic clock between two checks, this computer has slept.
+	// minSleep is the threshold for detecting a suspend. The computer is assumed to have been suspended if the
+	// wall clock advanced by at least this much more than the monotonic clock.
 	minSleep = 10 * time.Second
 	// aliveTimeout is how long a connection has to respond when it is tested after a suspend.
 	aliveTimeout = 10 * time.Second
 )
 
-// maintain checks the connections regularly. After a sleep, it tests each one, because timers
-// do not advance during a sleep. It closes connections that are unused or whose pins have
-// changed. It ends the server if nobody uses it or if clients cannot find it any more.
+// maintain runs the server's periodic housekeeping. It closes connections that are idle or whose pins have
+// changed. After a suspend, it tests every connection, because the keepalive timers were paused. It also shuts
+// down a server that is idle or has lost its socket.
 func (s *Server) maintain(ctx context.Context) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()

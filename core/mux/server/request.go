@@ -25,7 +25,7 @@ type requester struct {
 	server *Server
 	conn   net.Conn  // the client's connection, or nil for an in-process request (see Call.Do)
 	call   *Call     // the command that makes the request if conn is nil
-	given  mux.Route // returns the client's route; only used if conn is nil
+	given  mux.Route // returns the route for an in-process request
 	hello  mux.Hello
 
 	mu   sync.Mutex // held while writing
@@ -59,7 +59,7 @@ func (a *requester) note(format string, args ...any) {
 	}
 }
 
-// await waits for a dial, and forwards the output of the programs that make the connection.
+// await waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.
 func (a *requester) await(ctx context.Context, t *attempt) error {
 	sent := int64(0)
 	for {
@@ -81,7 +81,7 @@ func (a *requester) await(ctx context.Context, t *attempt) error {
 	}
 }
 
-// sendOutput forwards output of a program that makes the connection.
+// sendOutput forwards a connection helper's output to the client.
 func (a *requester) sendOutput(text []byte) {
 	if a.conn == nil {
 		a.call.Writer(quick.Notice).Write(text)
@@ -144,7 +144,7 @@ func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) 
 	}
 }
 
-// open returns the agent of the client's machine. It connects if necessary.
+// open returns the agent that the client asked for, connecting first if necessary.
 func (a *requester) open(ctx context.Context, w *sharedConn) (*agent, error) {
 	conn, err := a.server.up(ctx, w, a)
 	if err != nil {
@@ -220,9 +220,8 @@ func gone(c *ssh.Conn) bool {
 	}
 }
 
-// control runs `agentd start` or `agentd stop` on the machine. Clients request this only when the
-// agent does not answer. For the verb "restart", control therefore only starts the agent, and only
-// if no person has stopped it.
+// control runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only when the agent does
+// not answer, so that verb simply starts the agent, unless a person has stopped it.
 func (a *requester) control(ctx context.Context) {
 	st, err := a.controlled(ctx)
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})
@@ -276,9 +275,8 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	return &st, nil
 }
 
-// remoteError returns the error that agentd printed as JSON, or else its standard error. If there
-// are several errors, remoteError returns the last one: an older agentd first refuses a flag that
-// it does not know, and the script then runs agentd again without that flag.
+// remoteError extracts agentd's JSON error from the result, falling back to the raw standard error. The last
+// JSON error wins, because controlScript runs agentd a second time if an older version rejects a flag.
 func remoteError(r *ssh.Result) error {
 	err := fault.New(fault.Failure, fault.CodeFailure, "%w", r.Err())
 	for line := range strings.Lines(r.Stderr) {

@@ -39,18 +39,16 @@ import (
 
 // Config has the functions and settings of a Server.
 type Config struct {
-	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v.
-	// The standard error of programs that make the connection is written to "output", which the person
-	// sees even without -v.
+	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v. Helpers
+	// such as a ProxyCommand write their standard error to "output", which the person sees even without -v.
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
-	// Trusted reports whether the pins still match the connection. It also returns a mark that
-	// identifies the current state of the pins. The server passes this mark to the next call, which is
-	// fast if the pins have not changed.
+	// Trusted reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
+	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
 	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
-	// Run runs a command for the program fleet and returns its exit code. It can be nil.
+	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
 	Run func(ctx context.Context, c *Call) (exit int)
-	// Upkeep runs in the background after the first three-way match of a machine on a new connection. It
-	// installs automatic updates. It can be nil.
+	// Upkeep installs automatic updates. It is started in the background once per machine and connection,
+	// after the first three-way match. It can be nil.
 	Upkeep func(ctx context.Context, m Upkept)
 	// Matched is called in the background after every successful three-way match. It can be nil.
 	Matched func(h mux.Hello, id wire.Identity)
@@ -62,12 +60,12 @@ type Config struct {
 	// Idle is how long an unused connection stays open, and how long an unused server
 	// keeps running. Zero means forever.
 	Idle time.Duration
-	// Retire removes the server's socket, so that no new client can connect. It returns false if it
-	// cannot remove the socket now, for example because a client is starting a server there. It can
-	// be nil.
+	// Retire removes the server's socket, so that no new client can connect. It returns false if the socket
+	// cannot be removed now, for example because another server is starting at the same path. Retire can be
+	// nil.
 	Retire func() bool
-	// Reachable reports whether clients still find the server's socket. If it is gone or
-	// belongs to another server, the server retires. It can be nil.
+	// Reachable reports whether the socket path still leads to this server. If not, the server retires.
+	// Reachable can be nil.
 	Reachable func() bool
 }
 
@@ -221,10 +219,9 @@ func (s *Server) isRetired() bool {
 	return s.retired
 }
 
-// retire removes the socket and accepts no new clients. It returns false if Config.Retire could not
-// remove the socket; the server then continues as before. Current clients are served until they
-// disconnect. If a client has connected but not sent its Hello yet, the server disconnects it.
-// Nothing was done for this client, so it can ask another server.
+// retire removes the socket and stops accepting clients. If Config.Retire cannot remove the socket, retire
+// returns false and changes nothing. Current clients are served until they disconnect. Connections that have
+// not been accepted yet are dropped, and those clients can safely retry with another server.
 func (s *Server) retire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -104,7 +104,7 @@ func closeWrite(c net.Conn) error {
 // closed it nor sent anything.
 func (s *spare) good() bool { return len(s.first) == 0 && time.Since(s.since) < spareAge }
 
-// take returns a good spare stream, or nil.
+// take returns a usable spare stream, or nil if there is none.
 func (p *spares) take() net.Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()

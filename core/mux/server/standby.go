@@ -15,16 +15,16 @@ import (
 // long, so the server dials a second connection as soon as the first one stays silent after a command
 // has started or has sent input.
 //
-// The second connection replaces the first one only if the first one receives nothing between the start
-// of the command and the end of the new login. A slow command or a slow network therefore never loses
-// its connection. If the dial fails, the first connection stays.
+// The old connection is replaced only if it stays silent until the new one has logged in. A connection is
+// therefore never dropped merely because the command or the network is slow. If the dial fails, the old
+// connection is kept.
 
 const (
 	// pingAfter is how long a connection can be silent before the server sends a keepalive. The answer
 	// distinguishes a slow agent from a lost connection.
 	pingAfter = 200 * time.Millisecond
-	// standbyAfter is how long the server then waits before it dials. It waits at least three round
-	// trips.
+	// standbyAfter is how long the server waits for the keepalive reply before dialing a second connection. On
+	// a slow network, the wait is extended to three round trips.
 	standbyAfter = 800 * time.Millisecond
 )
 
@@ -78,7 +78,7 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 }
 
 // watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a write.
-// A write starts no goroutine, because that would delay the echo of a keystroke.
+// It uses a timer, because starting a goroutine for each write would delay the echo of keystrokes.
 type watchedStream struct {
 	net.Conn
 	agent  *agent

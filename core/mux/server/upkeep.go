@@ -13,7 +13,7 @@ import (
 
 // Upkept describes a machine to Config.Upkeep.
 type Upkept struct {
-	Hello mux.Hello // the Hello of the first client that used the agent of this machine
+	Hello mux.Hello // the request that first reached this machine's agent
 	Conn  *ssh.Conn
 	Runs  string // the version of the agent
 	// Status returns the status of the agent.
@@ -51,7 +51,7 @@ func (g *agent) upkeep(runs string) {
 			},
 			Busy: func() func() {
 				g.sharedConn.hold(1)
-				s.enter(1) // an update counts as a client, because a retired server ends when it has no clients
+				s.enter(1) // register as a client, so that a retired server waits for the update
 				return func() {
 					s.enter(-1)
 					g.sharedConn.hold(-1)

@@ -19,7 +19,7 @@ type batch struct {
 	words []string
 	asked bool
 	found map[string]wire.Machine
-	links []operator.Link // nil: not read yet
+	links []operator.Link // nil until the links file has been read
 }
 
 type batchKey struct{}

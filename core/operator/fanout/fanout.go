@@ -34,7 +34,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// DefaultParallel is the default of --parallel.
+// DefaultParallel is the default value for --parallel.
 const DefaultParallel = 16
 
 // Spec describes how a person selects machines for a command, and how the command runs on them.
@@ -51,8 +51,8 @@ type Spec struct {
 	// Destructive means that the command cannot be undone. It needs --yes with a selector, and
 	// accepts no prefix of a name or ID.
 	Destructive bool
-	// Cheap means that the command mostly waits. It starts on all machines at once. After
-	// --max-failed failures, it also cancels the work that it has started.
+	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
+	// once, and cancels its running work after --max-failed failures.
 	Cheap bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
@@ -78,12 +78,12 @@ func (m Machine) Label() string {
 	return printable.Line(m.Name)
 }
 
-// One holds a command's state for a single machine. With several machines, the streams of its Call put the
-// machine's name before each line.
+// One holds a command's state for a single machine. If several machines are selected, each line written
+// through the embedded Call is prefixed with the machine's name.
 type One struct {
 	Machine
 	*command.Call
-	// Out and Err receive the output of the machine and write it unchanged.
+	// Out and Err receive the machine's output. They do not escape control characters.
 	Out, Err io.Writer
 }
 
@@ -96,13 +96,13 @@ func Alone(c *command.Call, m Machine) *One {
 type Outcome struct {
 	Document any    // what --json prints for one machine
 	Words    string // the result in words, such as "stopped"
-	// Exit is the exit code of a remote command. If it is not 0, the machine counts as failed.
+	// Exit is the exit code of a remote command. A non-zero value marks the result as failed.
 	Exit int
 	// Status is the "status" field of the JSON result. Only some commands set it.
 	Status string
 	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
-	// Machine is set if the machine was not known before the work, as in an install.
+	// Machine identifies the machine if its ID only became known during the command, as in an install.
 	Machine *Machine
 	// Printed means that the work has already printed its result.
 	Printed bool
@@ -133,7 +133,7 @@ func (s Spec) Flags() []ufcli.Flag {
 		&ufcli.IntFlag{Name: "max-failed", Usage: "start no more machines after `N` failures; 0 means no limit"})
 }
 
-// withoutSSH maps a command to its alternative for a machine without SSH access.
+// withoutSSH maps each command name to an alternative that works without SSH access.
 var withoutSSH = map[string]string{
 	"exec":      "fleet order submit MACHINE -- CMD",
 	"logs":      "fleet logs MACHINE --request --wait",

@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Done is the result of one machine for which the command succeeded.
+// Done is a machine's successful result.
 type Done struct {
 	Machine
 	Outcome
 }
 
-// Each calls do() for each machine and prints the results. If table is not nil, table() prints all
-// successful machines at the end, instead of a line for each.
+// Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
+// successful results are instead passed to table() at the end.
 func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
 	if c.Bool("dry-run") {
 		do, table = s.wouldDo, nil
@@ -36,8 +36,8 @@ func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machin
 	return r.all(ctx, machines, do)
 }
 
-// Over is like Each for hosts that are not machines yet. Without --json and without a
-// terminal, it prints JSON Lines.
+// Over is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
+// output format defaults to JSON Lines.
 func (s Spec) Over(ctx context.Context, c *command.Call, machines []Machine, do Do) error {
 	if c.Int("parallel") < 1 || c.Int("max-failed") < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
@@ -51,7 +51,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, machines []Machine, do 
 	return r.all(ctx, machines, do)
 }
 
-// wouldDo replaces the work in a dry run. It does not connect.
+// wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	if s.spec.Linked && o.Link == nil {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
@@ -63,8 +63,8 @@ func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	}}, nil
 }
 
-// resultDoc is fleet.result/v1. A command for one machine prints a resultDoc unless the command has its
-// own JSON document.
+// resultDoc is the JSON document with the schema fleet.result/v1. It is the default --json output for a
+// command that runs on a single machine.
 type resultDoc struct {
 	Schema string `json:"schema"`
 	wire.Result
@@ -125,7 +125,7 @@ func (s *Selection) result(m Machine, what Outcome, err error) wire.Result {
 	return r
 }
 
-// result is the result of one machine.
+// result holds the outcome for one machine until it is printed.
 type result struct {
 	m    Machine
 	what Outcome
@@ -287,9 +287,9 @@ func (r *run) part(m Machine) (*One, func() error) {
 	}
 }
 
-// finish stores the result of a machine. With --jsonl or streamed output, it prints the result at
-// once. With --json, it prints nothing. Otherwise it prints results in the order of the machines,
-// so a result sometimes waits for the results before it.
+// finish stores a machine's result. With --jsonl or streamed output, the result is printed at once. With
+// --json, conclude prints it later. Otherwise results are printed in machine order, so this one may have to
+// wait for earlier machines.
 func (r *run) finish(i int, m Machine, what Outcome, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -33,7 +33,7 @@ func SelectFlags() []ufcli.Flag {
 // Filter returns the values of SelectFlags.
 func Filter(c *command.Call) (wire.MachineFilter, error) {
 	var f wire.MachineFilter
-	var given []string // used instead of IsSet, which is slow because it splits the names of all flags at each call
+	var given []string // the flags that are set; calling IsSet for each flag would be slow
 	for _, level := range c.Lineage() {
 		given = append(given, level.LocalFlagNames()...)
 	}
@@ -93,8 +93,8 @@ type Selection struct {
 	all    bool
 }
 
-// Many reports whether the output is a list of results. With a selector, it always is, even if
-// the selector finds only one machine.
+// Many reports whether the output is a list of results. A selector always produces a list, even if it matches
+// only one machine.
 func (s *Selection) Many() bool { return s.bySelector() || len(s.words) > 1 }
 
 func (s *Selection) bySelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
@@ -246,8 +246,7 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	return Machine{}, unlinked(word, links, err)
 }
 
-// unlinked returns the error for a word that matches no link, if the plane cannot say which
-// machine has this name.
+// unlinked returns the error for a name that matches no link and could not be looked up at the plane.
 func unlinked(word string, links []operator.Link, err error) error {
 	names := make([]string, len(links))
 	for i, l := range links {
@@ -322,8 +321,8 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	return Machine{}, unlinked(word, links, err)
 }
 
-// withLink returns a machine that the plane has described, together with its link. The machine
-// keeps the name from the plane, because the name in the link can be outdated.
+// withLink combines a machine record with the machine's link, if there is one. It uses the name from the
+// record, because the link's name may be outdated.
 func withLink(links []operator.Link, m wire.Machine) Machine {
 	out := Machine{ID: m.ID, Name: m.Name}
 	for i := range links {
@@ -334,8 +333,7 @@ func withLink(links []operator.Link, m wire.Machine) Machine {
 	return out
 }
 
-// AtPlane asks the plane for the machine that a word names. The word is an exact ID, an exact
-// name or, if exact is false, a unique prefix.
+// AtPlane looks up a machine at the plane by ID or name. Unless "exact" is set, a unique prefix also matches.
 func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
 	if m, ok := fromBatch(ctx, p, word, exact); ok {
 		return m, nil

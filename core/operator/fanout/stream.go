@@ -18,11 +18,11 @@ const (
 	maxBatch = 256 << 10
 )
 
-// lines splits a stream into lines and writes only whole lines, so that the output of many
-// machines does not mix. It is safe for concurrent use.
+// lines is a writer that buffers its input and passes on only whole lines, so that machines cannot garble each
+// other's output. It is safe for concurrent use.
 type lines struct {
 	render func(dst, line []byte) []byte
-	out    io.Writer // each Write has whole lines
+	out    io.Writer // receives only whole lines
 
 	mu   sync.Mutex
 	kept []byte // the start of a line, shorter than maxLine
@@ -105,7 +105,7 @@ func wholeRunes(b []byte) int {
 // asItIs renders lines of JSON documents, which need no change.
 func asItIs(dst, line []byte) []byte { return append(dst, line...) }
 
-// prefixed renders lines with the name of the machine.
+// prefixed returns a renderer that starts each line with the machine's label.
 func prefixed(label string) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
 		dst = append(append(append(dst, label...), ": "...), line...)
