@@ -38,8 +38,8 @@ type Attachment struct {
 	// From is the output offset at which Run starts to write. It is needed if Run is called
 	// again for a session that exists already.
 	From int64
-	// Input is the number of input bytes that an earlier client process has already read. Stdin supplies
-	// the rest. Input is 0 unless this process takes over a command from another process.
+	// Input is set only when this process takes over a command from an earlier client process. It is the
+	// number of input bytes that the earlier process read. Stdin supplies the rest.
 	Input int64
 	// Unsent is the tail of the input that the earlier process read. Run sends the part that the session
 	// has not received. If the session also lacks input from before Unsent, Run fails with CodeInputLost.
@@ -81,8 +81,8 @@ var ErrOutput = errors.New("cannot write output")
 const CodeInputLost = "input_forgotten"
 
 // These errors report a signal that arrived while there was no connection to the session. Such a
-// signal interrupts the client. It is not sent to the command, because it is unknown when the
-// command would get it.
+// signal interrupts the client. It is not forwarded, because it could reach the command after an unknown
+// delay.
 var (
 	ErrInterrupted = errors.New("interrupted; the session goes on")
 	ErrNotBegun    = errors.New("interrupted; no command was started")
@@ -98,7 +98,7 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 		req.ID = wire.NewSessionID()
 	}
 	f := newFollower(a, a.From)
-	f.input.writer = req.ID // a later process that continues this session must use the same name, so use the session ID
+	f.input.writer = req.ID // use the session ID, so that a process that takes over has the same name
 	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)
@@ -216,7 +216,7 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 // follower holds the state of one attachment across reconnects.
 type follower struct {
 	Attachment
-	at    int64 // the offset of the next output byte; -1: not known yet
+	at    int64 // the offset of the next output byte, or -1 if it is not known yet
 	wrote bool  // output was written since the last Settle
 	input *sendBuffer
 	back  backoff
@@ -243,7 +243,7 @@ type backoff struct {
 const (
 	firstGap = 50 * time.Millisecond
 	mostGap  = 3 * time.Second
-	// usefulAfter is how long a connection must last to count as useful without output.
+	// usefulAfter is how long a connection that delivers no output must last to be considered useful.
 	usefulAfter = 5 * time.Second
 )
 

@@ -83,7 +83,7 @@ func (c *Client) Ready(ctx context.Context) error {
 	return err
 }
 
-// Error is a refusal by the agent.
+// Error is an error response from the agent.
 type Error struct {
 	Status int
 	Detail wire.ErrorDetail
@@ -189,7 +189,7 @@ func unreached(ctx context.Context, err error) error {
 	return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach the agent: %w", err)
 }
 
-// refusal returns the error in a response, and closes the body of the response.
+// refusal decodes an error response and closes its body.
 func refusal(resp *http.Response) *Error {
 	b, _ := io.ReadAll(io.LimitReader(steady(resp.Body), 64<<10))
 	resp.Body.Close()
@@ -383,8 +383,8 @@ func (c *Client) Signal(ctx context.Context, id, signal string) (*wire.Session, 
 	return &v, c.call(ctx, http.MethodPost, sessionPath(id)+"/signal", wire.SignalRequest{Signal: signal}, &v)
 }
 
-// Stop stops the agent if the reason is wire.ReasonPerson. With wire.ReasonUpdate or
-// wire.ReasonRestart, it only tells the agent why the service manager will stop it.
+// Stop stops the agent if "reason" is wire.ReasonPerson. With wire.ReasonUpdate or wire.ReasonRestart, it
+// only tells the agent why the service manager will stop it.
 func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
 }

@@ -114,7 +114,7 @@ type reading struct {
 	client *Client
 	path   string
 	at     int64 // offset of the next byte to read
-	end    int64 // offset at which to stop; negative: read to the end of the file
+	end    int64 // offset at which to stop, or a negative value to read to the end of the file
 	w      io.Writer
 	info   *wire.FileInfo // the file information from the first response
 }
@@ -186,8 +186,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// written forwards writes and stores their error, so that the caller can distinguish it from a read
-// error.
+// written wraps a writer and records write errors, so that the caller can tell them from read errors.
 type written struct {
 	w   io.Writer
 	err error
@@ -271,7 +270,7 @@ func (s *summed) failed() error {
 }
 
 // Remove removes a file, a symbolic link or an empty directory. With all=true, it also removes a
-// directory that is not empty. If match is not empty, the file must have this ETag.
+// directory that is not empty. If "match" is not empty, the file must have this ETag.
 func (c *Client) Remove(ctx context.Context, p, match string, all bool) error {
 	query := ""
 	if all {

@@ -30,7 +30,7 @@ func (u *uplink) ack(offset int64) {
 	u.acks <- offset
 }
 
-// run sends everything that is waiting, until done is closed or a write fails. "sent" is the number of
+// run sends everything that is waiting, until u.done is closed or a write fails. "sent" is the number of
 // input bytes that the session host already has.
 func (u *uplink) run(sent int64) error {
 	buf := u.f.pending.frames()
@@ -117,7 +117,7 @@ type sendBuffer struct {
 	former int64 // how many bytes an earlier process has read (see Attachment.Input)
 
 	mu      sync.Mutex
-	skip    int64 // bytes that fill must drop, because the session host already has them
+	skip    int64 // bytes that fill() must drop, because the session host already has them
 	base    int64 // offset of buf[0]
 	buf     []byte
 	eof     bool
@@ -191,7 +191,7 @@ func (b *sendBuffer) acknowledged(offset int64) {
 	if n <= 0 || n > int64(len(b.buf)) && offset > b.former {
 		return
 	}
-	b.skip += max(0, n-int64(len(b.buf))) // an earlier process has sent these bytes, and fill has not read its copy of them yet
+	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
 	b.buf = append(b.buf[:0], b.buf[min(n, int64(len(b.buf))):]...)
 	b.base = offset
 	b.signal()

@@ -5,11 +5,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Match is the three-way match (R5). It checks that the agent runs as the account that SSH
-// authenticated, and that the plane confirmed the agent's credential for the machine that the
-// person selected. The third fact, the host key, was compared with its pin when the SSH
-// connection was opened. uid is the authenticated account; if it is negative, the account is
-// not checked.
+// Match performs the three-way match (R5). It checks that the agent runs as the account that SSH
+// authenticated, and that the plane confirmed the agent's credential for the machine that the person
+// selected. The third fact, the host key, was compared with its pin when the SSH connection was opened. uid
+// is the authenticated account; if it is negative, the account is not checked.
 func Match(id wire.Identity, machine string, uid int) error {
 	switch {
 	case uid >= 0 && id.UID != uid:

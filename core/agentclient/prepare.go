@@ -23,8 +23,8 @@ type prepareFollower struct {
 	silent func()
 }
 
-// FollowPrepare returns a context in which Run and Create write the output of the workspace's prepare
-// script to out. They call silent() once if the agent seems too old to send that output.
+// FollowPrepare returns a context that makes Run and Create copy the output of the workspace's prepare script
+// to "out". Both methods call silent() once if the agent seems too old to send that output.
 func FollowPrepare(ctx context.Context, out io.Writer, silent func()) context.Context {
 	return context.WithValue(ctx, prepareKey{}, &prepareFollower{out, sync.OnceFunc(silent)})
 }
@@ -59,7 +59,7 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
 		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepare)); len(piece) > 0 {
-			f.out.Write(piece) // the session starts even if nobody sees this output
+			f.out.Write(piece) // a write error must not prevent the session from starting
 			last = piece[len(piece)-1]
 		}
 	}

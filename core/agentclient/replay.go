@@ -11,7 +11,7 @@ import (
 // input.
 //
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
-// have too many dialects to list their queries, so replay keeps only those that knownString accepts.
+// have too many dialects to list their queries, so replay keeps only the strings that knownString accepts.
 type replay struct {
 	held      []byte   // the beginning of a sequence; empty between sequences
 	reporting []string // the reportingModes that the output has switched on
@@ -28,8 +28,9 @@ const (
 	maxSequence = 4096
 )
 
-// reportingModes are private modes in which a terminal can send a report at once: focus, color scheme and
-// size. replay switches them on only after the old output, and only if the program has left them on.
+// reportingModes are private modes in which a terminal reports its focus, color scheme or size, possibly as
+// soon as the mode is enabled. replay switches them on only after the old output, and only if the program has
+// left them on.
 var reportingModes = []string{"1004", "2031", "2048"}
 
 // filter returns the next piece of output without its queries.

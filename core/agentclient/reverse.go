@@ -51,8 +51,8 @@ func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen
 	return conn, chosen, err
 }
 
-// Serve calls arrived() for each connection that waits for Accept, until the context ends. After a lost
-// connection, Serve listens again at the same address, and tells the person through notice().
+// Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
+// a lost connection, Serve listens again at the same address, and tells the person through notice().
 func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
 	p := persistent{patience: reversePatience, notice: notice}
 	return p.run(ctx, func() (_ bool, err error) {

@@ -78,7 +78,7 @@ func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ conte
 	}
 }
 
-// awaitInterrupt reports whether a signal interrupts the client before done is closed.
+// awaitInterrupt reports whether a signal interrupts the client before "done" is closed.
 func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 	for {
 		var late <-chan time.Time

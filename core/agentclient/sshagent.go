@@ -109,9 +109,9 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	return answer
 }
 
-// signsForFleet reports whether a request contains the beginning of an SSHSIG in one of fleet's
-// namespaces (PROTOCOL.sshsig of OpenSSH). With such a signature, a machine could log in to the plane
-// or give orders to other machines.
+// signsForFleet reports whether a request contains an SSHSIG header with one of fleet's namespaces (see
+// OpenSSH's PROTOCOL.sshsig). With such a signature, a machine could log in to the plane or give orders to
+// other machines.
 func signsForFleet(request []byte) bool {
 	for _, after := range bytes.Split(request, []byte("SSHSIG"))[1:] {
 		if len(after) > 4 && bytes.HasPrefix(after[4:], []byte("fleet")) { // the namespace follows its length

@@ -36,5 +36,5 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	return conn, a, nil
 }
 
-// Refusal returns the error for a refusal that the agent sent.
+// Refusal converts error details from the agent to an error with the matching exit code.
 func Refusal(d wire.ErrorDetail) error { return (&Error{Detail: d}).asFault() }

@@ -14,16 +14,15 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// maxHead is the maximum size in bytes of a response header. If the agent refuses the request, it
-// is the maximum size of the whole response.
+// maxHead is the maximum size in bytes of a response header. If the agent refuses the request, the limit
+// applies to the whole response.
 const maxHead = 128 << 10
 
 // ask sends a request on its own connection. It is for streams, and for requests whose response may be
 // slow. If protocol is not empty, the request is an HTTP Upgrade.
 //
-// If ctx ends before the response arrives, or if the response takes longer than wait, ask closes
-// the connection, because SSH channels have no deadlines. After the response, ctx no longer
-// matters.
+// If ctx ends before the response arrives, or if the response takes longer than "wait", ask closes the
+// connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
 func (c *Client) ask(ctx context.Context, method, path string, token secret.Text, body []byte, protocol string, wait time.Duration) (_ *http.Response, err error) {
 	nc, err := c.dialer.Dial(ctx)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 // Watching holds the options of Watch.
 type Watching struct {
 	Path    string
-	Shallow bool   // only the entries of the directory itself
-	Initial bool   // first report what exists already
+	Shallow bool   // do not watch subdirectories
+	Initial bool   // report existing files before any changes
 	From    string // continue after the event with this token; if empty, start now
 
 	Patience time.Duration     // see Attachment.Patience

@@ -72,8 +72,8 @@ func (b Bundle) Encode() ([]byte, error) {
 	return append([]byte(script), payload.Bytes()...), nil
 }
 
-// shellWord quotes a value for sh. The result has one line, because the script finds the archive by
-// its line number.
+// shellWord quotes a value for sh. It replaces line breaks with spaces, because the script locates the
+// archive by counting lines.
 func shellWord(s string) string {
 	return "'" + strings.NewReplacer("'", `'\''`, "\n", " ").Replace(s) + "'"
 }

@@ -49,8 +49,8 @@ type Archive struct {
 	Size   int64  `json:"size"` // bytes
 }
 
-// File is one file of the version directory: a regular file with its hash, or
-// a symbolic link to another file in the directory.
+// File is one file in the version directory: a regular file with its hash, or a symbolic link to another file
+// in the directory.
 type File struct {
 	Path   string `json:"path"`           // a name without directories
 	Mode   uint32 `json:"mode,omitempty"` // permission bits
@@ -97,8 +97,8 @@ func SupportedPlatform(goos, goarch string) bool {
 var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 
 // ParseManifest decodes and checks a manifest. In a valid manifest, every name is a direct
-// entry of the version directory, every link leads to a file of the manifest, and the required
-// programs exist.
+// entry of the version directory, every link points to a file in the manifest, and the required programs
+// exist.
 func ParseManifest(b []byte) (*Manifest, error) {
 	bad := func(format string, args ...any) (*Manifest, error) {
 		return nil, fmt.Errorf("malformed manifest: "+format, args...)

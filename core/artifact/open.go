@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// Artifact is an artifact whose signature and archive were verified.
+// Artifact holds a verified manifest and gives access to the archive that it describes.
 type Artifact struct {
 	Manifest  *Manifest
 	Bytes     []byte // the signed bytes of the manifest
@@ -25,7 +25,7 @@ type Artifact struct {
 	ID        string // the content hash
 	SignedBy  string // fingerprint of the key that signed the manifest
 	Path      string // the path of the archive; "" for an artifact that is unpacked or in a bundle
-	archive   []byte // the verified archive of a bundle
+	archive   []byte // the verified archive, if the artifact comes from a bundle
 }
 
 // Find opens the platform's artifact in the first directory that has one. If there is

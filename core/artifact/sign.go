@@ -105,7 +105,7 @@ func (s Signers) Add(k ssh.PublicKey) Signers {
 	return append(s, k)
 }
 
-// LoadSigners reads a file with signers. If the file is missing, there are no signers.
+// LoadSigners reads signers from a file. A missing file is treated as empty.
 func LoadSigners(path string) (Signers, error) {
 	b, err := ReadFile(path, maxManifest)
 	if errors.Is(err, fs.ErrNotExist) {

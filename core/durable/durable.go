@@ -130,8 +130,8 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// CreateTemp creates a temporary file with mode 0600. After a crash, Sweep removes it, and so does SweepFile for
-// this name.
+// CreateTemp creates a temporary file with mode 0600. If a crash leaves the file behind, Sweep or SweepFile
+// removes it.
 func CreateTemp(dir, name string) (*os.File, error) { return os.CreateTemp(dir, "."+name+tempMark+"*") }
 
 // Sweep removes the temporary files that a crash left in dir. Call it only for a directory that
@@ -191,9 +191,9 @@ func ownerOf(st fs.FileInfo) int {
 	return -1
 }
 
-// ReadPrivate reads a private file of at most max bytes. It must be a regular file, not a
-// symbolic link. Its mode must give group and others no access. It must belong to this account
-// or to root. Root can also read a file that belongs to the owner of its directory.
+// ReadPrivate reads a private file of at most "max" bytes. The path must name a regular file, not a symbolic
+// link. The file must be inaccessible to group and others, and must belong to this account or to root. Root
+// can also read a file that belongs to the owner of its directory.
 func ReadPrivate(path string, max int64) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, syscall.ELOOP) {

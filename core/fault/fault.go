@@ -71,7 +71,7 @@ func SuggestedBy(who, text string) string {
 // Usagef returns an error about the arguments of a command.
 func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, format, args...) }
 
-// ErrSignal is the cause of a context that a signal to this process has canceled. The process is about
+// ErrSignal is a context's cancellation cause when this process has received a signal. The process is about
 // to exit.
 var ErrSignal = fmt.Errorf("%w by a signal", context.Canceled)
 

@@ -13,7 +13,7 @@ import (
 // stalledAfter is how long an output must stay full to count as stalled.
 const stalledAfter = 2 * time.Second
 
-// pollfd is struct pollfd of poll(2).
+// pollfd mirrors the C struct used by poll(2).
 type pollfd struct {
 	fd              int32
 	events, revents int16
@@ -22,7 +22,7 @@ type pollfd struct {
 const writable = 4 // POLLOUT
 
 // AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two
-// seconds. It returns false when done is closed. Nothing can interrupt a write to such a file, so the
+// seconds. It returns false when "done" is closed. Nothing can interrupt a write to such a file, so the
 // caller must exit.
 func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	for {

@@ -35,7 +35,7 @@ type Address struct {
 
 var errAddress = errors.New("it is not the address for orders that agentd id --audience prints")
 
-// ParseAddress reads the text that Address.String returns.
+// ParseAddress reads the format produced by Address.String.
 func ParseAddress(s string) (Address, error) {
 	audience, recipient, _ := strings.Cut(s, ".")
 	a := Address{audience, recipient}

@@ -1,7 +1,7 @@
 // Package place computes an agentd installation's data and runtime directories, and names the files in
 // them. The installer computes both directories once, from facts that it reads over SSH, and writes
-// them into the service's arguments and into service.json. The commands of agentd compute them again if
-// no flag names them. The installer and agentd call Resolve with the same facts:
+// them into the service's arguments and into service.json. If an agentd command is run without these
+// arguments, it computes the directories itself. The installer and agentd call Resolve with the same facts:
 //
 //   - Account, UID, Home: the account that SSH authenticated.
 //   - DataHome: XDG_DATA_HOME in a login shell of that account, or empty.
@@ -69,7 +69,7 @@ const (
 	OrderSignersFile = "order-signers" // the keys that can sign only orders
 	LogRequestFile   = "log-request"   // the last log request that agentd answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
-	LoginFile        = "login.json"    // the variables, umask and limits for orders
+	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
 	RestartingFile   = "restarting"    // in the runtime directory; written when agentd exits in order to be started again
 	LatchFile        = "latch"
 	DrainFile        = "drain" // exists while the machine starts no new sessions
@@ -128,8 +128,8 @@ func Resolve(f Facts) (Dirs, error) {
 	return userDirs(d, f), nil
 }
 
-// WithoutLogin returns the directories for a user-scope agent that systemd's user manager does not
-// start. Such an agent cannot use /run/user/UID, which disappears when the user manager ends.
+// WithoutLogin returns the directories for a user-scope agent that runs outside systemd's user manager. Such
+// an agent cannot use /run/user/UID, which disappears when the user manager ends.
 func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
 // userDirs adds the runtime directory to a user-scope data directory.

@@ -12,9 +12,9 @@ import (
 // The invariant: a host uses at most one data directory in a home, and never takes over one whose agent runs
 // on another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey evaluates it.
 //
-// One case cannot be decided. If the only installation in a home is idle and on a local disk, a second
-// host with this disk looks like the first host with a new ID and a new name. The service starts the
-// agent there (Survey.Runs), but an install needs more evidence (Survey.Own).
+// One case is ambiguous: the home is on a local disk, and its only installation is idle. A second host that
+// mounts this disk then looks like the first host after a change of ID and name. The service starts the agent
+// there (Survey.Runs), but an install needs more evidence (Survey.Own).
 
 // These files exist only in a user-scope data directory.
 const (
@@ -135,7 +135,7 @@ func (s Survey) Own(h Host, linked ...string) string {
 	return ""
 }
 
-// Runs returns the data directory whose agent is allowed to run on host h, or "".
+// Runs returns the data directory from which host h may run an agent, or "" if there is none.
 func (s Survey) Runs(h Host) string {
 	if len(s) == 1 && !s[0].Shared && !s[0].Network && !s[0].Elsewhere {
 		return s[0].Data

@@ -26,7 +26,7 @@ var ErrNoApprovals = errors.New("the plane does not accept enrollment requests w
 type ApprovalRequest struct {
 	Installation, Credential secret.Digest
 	Report                   wire.EnrollReport
-	// Show shows the code to a person.
+	// Show displays the approval code to a person.
 	Show func(wire.EnrollAnswer)
 	// Notice tells the person about problems while AwaitApproval waits.
 	Notice func(format string, args ...any)

@@ -1,6 +1,6 @@
 // Package planeclient calls the plane's API on behalf of a person or an automation token. It has one method for
 // each endpoint that such callers may use. It can also wait until a person approves a machine (AwaitApproval).
-// Machines use another client, which is part of agentd.
+// Machines use a separate client, which is part of agentd.
 //
 // The client follows no redirects. Planes never send them, and a captive portal must not receive the session
 // token. If a response does not come from a plane, the error says so.
@@ -59,7 +59,7 @@ type Options struct {
 	URL      string      // in any form that wire.PlaneURL accepts
 	RootsPEM string      // PEM certificates; SystemRoots or "" selects the operating system's trust store
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
-	// Automation means that Token comes from a token file. A new login does not replace such a token.
+	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
 	Automation bool
 	Gate       secret.Text // the gate token, for a machine that enrolls; can be empty
 	// If Context comes from Connections.With, the client uses the shared connections. Context has no other
@@ -221,7 +221,7 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	return resp, nil
 }
 
-// accept returns an error unless the response is a plane's successful response.
+// accept returns an error unless the response comes from a plane and reports success.
 func (c *Client) accept(resp *http.Response) error {
 	if !isJSON(resp) {
 		return c.notAPlane(resp)

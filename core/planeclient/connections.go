@@ -15,8 +15,8 @@ const maxConnections = 16
 // Connections is a pool of connections to planes, for use by a process that runs many commands. Two clients
 // share a connection if they have the same URL and verify the plane with the same root certificates. They do
 // not share tokens: every request contains the token of its client. An idle connection is closed after 90
-// seconds of wall clock time, so an old connection is not used after the computer has slept. The zero value is
-// ready to use.
+// seconds of wall clock time, so stale connections are not reused after the computer wakes from sleep. The
+// zero value is ready to use.
 type Connections struct {
 	mu sync.Mutex
 	by map[string]*http.Transport // the key is the URL and the root certificates
@@ -58,8 +58,8 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	return k.by[key], true
 }
 
-// standbyAfter is how long a request waits for a response on a shared connection before it is also
-// sent on a new one.
+// standbyAfter is how long a request waits for a response on a shared connection before the client repeats
+// the request on a new connection.
 const standbyAfter = time.Second
 
 // send sends a request. The network may have silently dropped a shared connection while it was idle. If

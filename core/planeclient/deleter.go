@@ -9,17 +9,17 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Deleter combines the deletions that wait at the same time into one request. It sends an ID only
-// while a call of Delete waits for it. All calls must use the same context.
+// Deleter batches concurrent Delete calls into one request. It never sends a machine ID after the
+// corresponding call has returned. All calls must use the same context.
 type Deleter struct {
 	client  *Client
-	alone   chan struct{} // has one element for each running request about a single machine
-	sending sync.Mutex    // held during a combined request
-	mu      sync.Mutex    // guards open
-	open    *deletions    // the group that further IDs join, or nil
+	alone   chan struct{} // semaphore that limits concurrent single-machine requests
+	sending sync.Mutex    // held while a batch is being sent
+	mu      sync.Mutex    // guards the field "open"
+	open    *deletions    // the batch that is still accepting IDs, or nil
 }
 
-// deletions is one combined request.
+// deletions is a batch of machines to delete in one request.
 type deletions struct {
 	ids    []string
 	once   sync.Once
@@ -47,7 +47,8 @@ func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, err
 	if i := slices.IndexFunc(group.answer.Deleted, func(a wire.DeleteAnswer) bool { return a.Machine == id }); i >= 0 {
 		return group.answer.Deleted[i], nil
 	}
-	// The plane is older, or it has refused this deletion and now says why.
+	// Either the plane is too old for batches, or it refused to delete this machine. A separate request
+	// deletes the machine or returns the reason for the refusal.
 	d.alone <- struct{}{}
 	defer func() { <-d.alone }()
 	return d.client.Delete(ctx, id)

@@ -33,8 +33,8 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	return a, nil
 }
 
-// longestPage limits the path and query of a URL from the plane, in bytes. fleet shows the URL as a QR code,
-// which has limited capacity.
+// longestPage is the maximum length in bytes of the path and query in a URL that the plane sends. fleet shows
+// the URL as a QR code, which has limited capacity.
 const longestPage = 1024
 
 // own rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane

@@ -18,7 +18,7 @@ func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }
 
 // askMachine sends a request about one machine and returns the machine. It refuses a response about
-// another machine. fleet could otherwise run the person's next command on that machine.
+// another machine, because fleet could otherwise run the person's next command on that machine.
 func (c *Client) askMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
 	m, err := ask[wire.Machine](ctx, c, method, machinePath(id)+action, in)
 	return m, c.checkMachine(id, m.ID, err)
@@ -69,8 +69,8 @@ func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
 }
 
 // AskToRotate asks a machine to rotate its credential. If a rotation request is already pending, the plane
-// keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` selects the kind
-// of the new credential; "" keeps the current kind.
+// keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` is "bearer" or
+// "mtls", or "" to keep the current credential kind.
 func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
 }

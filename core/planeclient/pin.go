@@ -117,8 +117,8 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 	return root, nil
 }
 
-// OneRoot reads a file with one root certificate in PEM. It returns only the PEM block, without any
-// other text. A wire.Statement contains the certificate in this form.
+// OneRoot parses PEM data that must contain exactly one root certificate. It returns only the PEM block,
+// without any other text. A wire.Statement contains the certificate in this form.
 func OneRoot(b []byte) (string, error) {
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != "CERTIFICATE" {
@@ -134,7 +134,7 @@ func OneRoot(b []byte) (string, error) {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})), nil
 }
 
-// HasRoot reports whether a list of root certificates contains a certificate. Both are in PEM.
+// HasRoot reports whether `roots` contains the certificate `one`. Both arguments are PEM-encoded.
 func HasRoot(roots, one string) bool {
 	want, _ := pem.Decode([]byte(one))
 	if want == nil {

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// MaterialRotation returns the current rotation of one kind of material. If none is running, it
-// returns the last one.
+// MaterialRotation returns the running rotation for the given kind of material, or else the most recent
+// rotation.
 func (c *Client) MaterialRotation(ctx context.Context, kind string) (wire.MaterialRotation, error) {
 	return ask[wire.MaterialRotation](ctx, c, "GET", wire.PathRotations+"/"+url.PathEscape(kind), nil)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxRow limits the JSON of one row of a list, in bytes.
+	// maxRow is the maximum JSON size of a list row, in bytes.
 	maxRow = 1 << 20
 	// maxPage limits the memory for one page of a list, in bytes.
 	maxPage = 64 << 20

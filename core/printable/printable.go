@@ -1,5 +1,5 @@
-// Package printable makes text from other computers and programs safe to print. A terminal would execute
-// the control characters in it.
+// Package printable makes text from other computers and programs safe to print. Such text can contain control
+// characters, which a terminal would execute.
 //
 // Commands print through command.Text, which uses this package. Use it directly only for other
 // writers, such as loggers. It imports only the standard library, because small programs link it.
@@ -32,8 +32,8 @@ func Text(s string) string {
 	return string(appendEscaped(nil, s, true))
 }
 
-// harmless reports whether the text contains only printable ASCII characters. If lines is true, it
-// can also contain line breaks and tabs.
+// harmless reports whether the text contains only printable ASCII characters. If "lines" is true, line breaks
+// and tabs are allowed too.
 func harmless[T string | []byte](s T, lines bool) bool {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' && !(lines && (c == '\n' || c == '\t')) || c >= 0x7f {
@@ -50,9 +50,9 @@ func hidden(r rune) bool {
 		r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point))
 }
 
-// appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If lines is true,
-// line breaks and tabs stay as they are. The escapes are valid in JSON, except those for C0
-// controls and invalid UTF-8. A JSON document contains neither of these.
+// appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If "lines" is true, line
+// breaks and tabs stay as they are. The escapes are valid in JSON, except those for C0 controls and invalid
+// UTF-8. A JSON document contains neither of these.
 func appendEscaped(dst []byte, s string, lines bool) []byte {
 	for i := 0; i < len(s); {
 		r, n := utf8.DecodeRuneInString(s[i:])

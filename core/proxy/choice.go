@@ -35,7 +35,7 @@ func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	return &s
 }
 
-// Command returns the arguments and the standard input with which agentd applies the choice.
+// Command returns the arguments and standard input for the agentd command that applies the choice.
 func (c Choice) Command() (args []string, stdin []byte) {
 	if c.Value.Empty() {
 		return []string{"proxy", "detect"}, nil

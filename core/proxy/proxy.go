@@ -4,10 +4,10 @@
 // The invariants:
 //
 //   - The proxy gets only a tunnel. The client verifies the plane through the tunnel with the plane's
-//     roots alone. The roots that verify an https:// proxy never verify the plane.
+//     roots alone. Trusting a root for an https:// proxy does not make it trusted for the plane.
 //   - The URL can contain a password, so a Setting does not print the URL.
-//   - No error names the proxy or quotes its response, because the errors of agentd reach the plane in
-//     blockers and logs (R18).
+//   - No error names the proxy or quotes its response, because agentd's errors reach the plane in blockers
+//     and logs (R18).
 //
 // The package must not know credentials, or what the requests mean.
 package proxy
@@ -83,8 +83,8 @@ func (s Setting) Address() string {
 	return u.Scheme + "://" + u.Host
 }
 
-// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, they do
-// not if the host is a loopback address, or if the proxy's URL is invalid.
+// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, the proxy is
+// bypassed if the host is a loopback address, or if the proxy's URL is invalid.
 func (s Setting) UsedFor(target string) bool {
 	u, err := url.Parse(target)
 	if err != nil {

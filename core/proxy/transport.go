@@ -63,7 +63,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	return t
 }
 
-// withoutProxy adds to each error of dial why the proxy is not used.
+// withoutProxy wraps dial() so that its errors also explain why the proxy was ignored.
 func withoutProxy(dial dialFunc, why error) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)

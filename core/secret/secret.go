@@ -2,7 +2,7 @@
 // marshalled by accident, because every such conversion returns the same fixed text. Only Reveal returns
 // the secret, so a search for Reveal finds every place that uses one.
 //
-// The package does not know who owns a secret or what it gives access to.
+// The package does not know who owns a secret or what the secret gives access to.
 package secret
 
 import (

@@ -9,8 +9,8 @@ import "runtime"
 
 var all = runtime.GOMAXPROCS(1)
 
-// Memory profiling is off, because it loads the tables for stack traces, which takes time, and
-// nobody profiles the memory of such a short command.
+// Disable memory profiling. Loading its stack trace tables takes time, and nobody profiles such a short
+// command.
 func init() { runtime.MemProfileRate = 0 }
 
 // Widen lets the program use all available processors.

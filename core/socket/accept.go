@@ -7,7 +7,7 @@ import (
 )
 
 // Accept returns the next connection, or false if l was closed. It tries again after any other error,
-// such as a lack of file descriptors: clients would hang at a socket that is open but accepts nobody.
+// such as a lack of file descriptors. Giving up would leave clients hanging on the open socket.
 func Accept(l net.Listener) (net.Conn, bool) {
 	for {
 		c, err := l.Accept()

@@ -34,8 +34,8 @@ type AgentSocket struct {
 	bridge bool // every stream needs a bridge, for example because the server refuses channels to agentd's sockets
 }
 
-// NewAgentSocket returns an AgentSocket for the installation that d describes. machine is the name to use in
-// error hints, and can be empty.
+// NewAgentSocket returns an AgentSocket for the installation that d describes. "machine" is the name to use
+// in error hints, and can be empty.
 func NewAgentSocket(c *Conn, d place.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
 	// In /tmp, another account can create the directory while agentd is not running. The SSH server
 	// does not check who serves a socket, but the bridge does.
@@ -98,9 +98,10 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	return a.dialBridge(ctx, socket)
 }
 
-// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory in /tmp
-// that another account owns, because older bridge programs do not check the owner. It reports a latch only if
-// the socket is missing, or if the server has refused a channel to the socket ($4 is "refused").
+// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory that is
+// in /tmp and belongs to another account, because older bridge programs do not check the owner. It reports a
+// latch only if the socket is missing, or if the server has refused a channel to the socket ($4 is
+// "refused").
 const socketScript = `(
 d=${2%/*}
 case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; esac
@@ -113,8 +114,8 @@ case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; 
 
 // dialBridge opens a stream through a bridge program on the machine. If the socket is missing, the
 // bridge program cannot say why. socketScript therefore runs first, and its exit status is printed
-// as one digit before the stream begins. Both are one script, because a separate check would cost a
-// round trip for each stream.
+// as one digit before the stream begins. The check and the bridge run in one script, because a separate check
+// would cost a round trip for each stream.
 func (a *AgentSocket) dialBridge(ctx context.Context, socket string) (net.Conn, error) {
 	s := Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime}, Body: socketScript + `s=$?
 printf %s "$s"
@@ -179,8 +180,8 @@ func (a *AgentSocket) socketError(status int) error {
 	}
 }
 
-// AgentStopped returns the error for an agent that a person stopped. machine is the name to use in the hint,
-// and can be empty.
+// AgentStopped returns the error for an agent that a person stopped. "machine" is the name to use in the
+// hint, and can be empty.
 func AgentStopped(c *Conn, machine string) error {
 	return fault.New(fault.Refused, "stopped", "the agent at %s was stopped by a person", c.Config).WithHint("%s", startHint(machine))
 }
@@ -196,7 +197,7 @@ func (a *AgentSocket) down() error {
 	return fault.New(fault.Unreachable, "agent_down", "the agent at %s is not running", a.conn.Config).WithHint("%s", startHint(a.machine))
 }
 
-// Mint returns a new API token. The token is limited to the workspace, unless workspace is "".
+// Mint returns a new API token. If a workspace is given, the token is limited to that workspace.
 func (a *AgentSocket) Mint(ctx context.Context, workspace string) (secret.Text, error) {
 	var minted wire.TokenMinted
 	err := a.askMint(ctx, call{http.MethodPost, wire.PathTokens, wire.TokenMint{Workspace: workspace}, &minted})

@@ -10,7 +10,7 @@ import (
 type arrivals struct {
 	net.Conn
 	mu   sync.Mutex
-	next chan struct{} // closed at the next arrival; nil if nobody waits
+	next chan struct{} // closed when more bytes arrive; nil if nobody waits
 	bulk time.Time     // the time of the last write of at least bulkWrite bytes
 }
 
@@ -57,7 +57,7 @@ func (c *Conn) NextArrival() <-chan struct{} {
 	return a.next
 }
 
-// Ping is CheckAlive with the time limit of the regular keepalives.
+// Ping calls CheckAlive with the time limit of the regular keepalives.
 func (c *Conn) Ping() {
 	_, timeout := keepaliveTimes(c.Config)
 	c.CheckAlive(timeout)

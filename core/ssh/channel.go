@@ -56,9 +56,8 @@ var maxSocketPath = map[string]int{"Linux": 107, "Darwin": 103}
 // programs:
 //
 //   - If nothing listens at the path, or the path is too long, that is the reason.
-//   - If the server opened such channels on this connection before, it does not forbid them, so
-//     it has run out of a resource. The same applies if the server reports a lack of resources,
-//     or if it starts no more programs.
+//   - If such a channel has worked on this connection before, the server has run out of resources. The same
+//     applies if the server reports a shortage or cannot start another program.
 //   - Otherwise, the server forbids such channels.
 func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal, error) {
 	refused := new(ssh.OpenChannelError)

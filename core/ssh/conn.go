@@ -90,7 +90,7 @@ type Conn struct {
 	params   Params
 	siblings chan struct{}
 	sessions sessions
-	channels atomic.Int32 // channels to UNIX sockets that were opened so far
+	channels atomic.Int32 // how many UNIX socket channels have been opened
 }
 
 // Dial connects, compares the host key with the pins, and logs in. It also succeeds if no key is pinned yet;

@@ -42,8 +42,8 @@ type Confirmation struct {
 	// If Replace is true, the target's pin is ignored, because the person is about to replace it.
 	// The keys of jump hosts are still compared with their pins.
 	Replace bool
-	// Command is the command line that hints suggest running again with --fingerprint. If it is empty, hints
-	// suggest `fleet trust` instead.
+	// Command is the current command line. Hints suggest running it again with --fingerprint. If it is empty,
+	// hints suggest `fleet trust` instead.
 	Command []string
 
 	keyOnly bool // see Connector.HostKey
@@ -59,8 +59,7 @@ func (c *Confirmation) confirms(seen hostkey.SeenKey) string {
 
 // Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's
 // key must be pinned, or confirmed with the options in c (R2). If c is nil, fleet refuses a key
-// that is not pinned. Connect does not decide about the key of the target. The caller does that
-// with Decide.
+// that is not pinned. If the target's key is new, the caller must confirm it with Decide.
 func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Flags, c *Confirmation) (*Conn, error) {
 	chain, err := k.Resolver.Chain(ctx, host, flags)
 	if err != nil {

@@ -3,8 +3,8 @@
 // guarantees the following:
 //
 //   - Before a client has sent a valid token, it gets the same refusal for every request, and then
-//     the connection ends. It therefore cannot find out which paths exist, or whether its request
-//     was valid.
+//     the connection ends. The client therefore cannot find out which paths exist, or whether its request was
+//     valid.
 //   - A request from a browser gets the same refusal, even with a valid token. So does a request
 //     whose Host header is neither localhost nor a loopback address. Such a request can come from a
 //     web page, whose host name can be made to resolve to this computer.
@@ -54,7 +54,7 @@ type Stream interface {
 // only the Refusal.
 type Conn struct {
 	Stream
-	admitted  atomic.Bool // a request had a valid token
+	admitted  atomic.Bool // the client has sent a valid token
 	strangers *Strangers
 
 	mu      sync.Mutex
@@ -67,8 +67,8 @@ func (c *Conn) Close() error {
 	return c.Stream.Close()
 }
 
-// Strangers holds the connections of one port that have not sent a valid token yet. The
-// zero value is ready to use.
+// Strangers tracks the connections that have not sent a valid token yet. Each port has its own set. The zero
+// value is ready to use.
 type Strangers struct {
 	mu    sync.Mutex
 	conns list.List // the connections (*Conn), the oldest first

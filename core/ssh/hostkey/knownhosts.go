@@ -39,8 +39,8 @@ type Line struct {
 	WithoutPort bool
 }
 
-// maxKnownLine limits the length of a line of a known_hosts file, in bytes. The files
-// themselves have no limit, as in ssh, because the last line could revoke a key.
+// maxKnownLine is the maximum length of a known_hosts line, in bytes. The files themselves have no limit, as
+// in ssh, because the last line could revoke a key.
 const maxKnownLine = 1 << 20
 
 // ReadKnownHosts returns the lines that apply to a host key name. Like OpenSSH, it skips missing files and
