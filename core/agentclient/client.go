@@ -264,7 +264,7 @@ func (s steadyBody) Read(p []byte) (int, error) {
 // last bytes.
 func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("it read no data in %v", callTimeout)) })
+	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the agent read no data in %v", callTimeout)) })
 	defer late.Stop()
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteRequest: func(httptrace.WroteRequestInfo) { late.Reset(scriptTimeout) }}))

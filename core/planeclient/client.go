@@ -228,7 +228,7 @@ func (c *Client) accept(resp *http.Response) error {
 	}
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
 		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response (%.20s) although fleet does not accept that", c.url, e).
-			WithHint("a plane never compresses; a proxy on the way may do so")
+			WithHint("a plane never compresses its responses, so check for a proxy between this computer and the plane")
 	}
 	if resp.StatusCode == http.StatusOK {
 		return nil
@@ -261,7 +261,7 @@ func (c *Client) checkComplete(out any) error {
 
 func (c *Client) incomplete() error {
 	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: its response is incomplete", c.url).
-		WithHint("a captive portal or a proxy may have answered, or the plane has a fault; nothing was stored")
+		WithHint("a captive portal or a proxy may have answered, or the plane may be faulty; nothing was stored")
 }
 
 func isNet(err error) bool {

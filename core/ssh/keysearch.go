@@ -12,7 +12,7 @@ import (
 )
 
 // keySearch compares host keys with the fingerprints that a person gave. A server has keys of
-// several types but presents one per connection, and a fingerprint does not show its type. After a
+// several types but presents one per connection, and a fingerprint does not reveal the key type. After a
 // mismatch, fleet therefore connects again and asks for the remaining types.
 //
 // The invariant (R2): fleet logs in only after the server has signed a key exchange with a key that matches

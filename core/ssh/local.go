@@ -55,7 +55,7 @@ func (l Local) Facts(ctx context.Context, asks ...Ask) (*Facts, error) {
 	return f, err
 }
 
-// firstBytes is a writer that keeps up to limit bytes and drops the rest.
+// firstBytes is a writer that keeps up to "limit" bytes and drops the rest.
 type firstBytes struct {
 	limit int
 	kept  []byte

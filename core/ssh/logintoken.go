@@ -28,7 +28,8 @@ exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	return secret.Of(words[0]), nil
 }
 
-// LoginErr returns the error of agentd login. It returns nil if agentd is too old for this command.
+// LoginErr interprets the result of running `agentd login`. It returns nil if the command succeeded, or if
+// agentd is too old to have it.
 func (r *Result) LoginErr() error {
 	switch {
 	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."): // the Go runtime also exits with 2

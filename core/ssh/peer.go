@@ -35,8 +35,7 @@ type Peer struct {
 	auth   *auth
 }
 
-// NewPeer reads the pins and the known_hosts lines of a server. With ignorePins, it
-// reads no pins.
+// NewPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
 func NewPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, Place: place, store: store, auth: &auth{config: c, notef: notef}}
 	if err := checkPublicKeyAllowed(c); err != nil {
@@ -57,7 +56,7 @@ func NewPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ign
 // HostKeyAlgorithms returns the host key algorithms to offer. With pins, these are the algorithms
 // of the pinned keys (R2), or of their certificates if only certificates are configured. Without
 // pins, known_hosts decides the order. In both cases, a configured list limits the algorithms.
-// HostKeyAlgorithms reads nothing that CheckKey changes, so both can run at the same time.
+// HostKeyAlgorithms reads nothing that CheckKey changes, so the two methods can run at the same time.
 func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	var configured []string
 	if p.Config.HostKeyAlgorithms != nil {

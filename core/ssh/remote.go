@@ -23,8 +23,8 @@ type Remote struct {
 	Scope   sdk.Scope
 	Manager string
 	DataDir string
-	Allows  func(argv []string) bool // in PhaseUnconfirmed: reports whether the plugin declared the command
-	Notice  func(message string)     // receives the messages of Progress; can be nil
+	Allows  func(argv []string) bool // reports whether the plugin declared the command; used in PhaseUnconfirmed
+	Notice  func(message string)     // receives the messages passed to Progress; can be nil
 }
 
 // NewRemote returns a Remote that runs its scripts through conn.

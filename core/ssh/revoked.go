@@ -20,7 +20,7 @@ import (
 const (
 	// krlMagic is the start of a key revocation list (OpenSSH PROTOCOL.krl).
 	krlMagic = "SSHKRL\n\x00"
-	// maxRevoked is the maximum size of a file of revoked keys, in bytes.
+	// maxRevoked is the maximum size of a RevokedHostKeys file, in bytes.
 	maxRevoked = 64 << 20
 	// krlTimeout limits how long ssh-keygen searches a revocation list.
 	krlTimeout = 10 * time.Second

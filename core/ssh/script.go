@@ -26,13 +26,13 @@ import (
 type Script struct {
 	Body string
 	Args []string // $1, $2, …
-	// Input is the standard input, up to maxInput. The script starts only when the host has all of it,
-	// so a lost connection cannot leave half a file. With some shells, other accounts can see Input in
-	// the list of processes, so a secret belongs in Stdin.
+	// Input is the standard input, up to maxInput bytes. The script starts only when the host has all of it,
+	// so a lost connection cannot leave half a file. With some shells, other accounts can see Input in the
+	// list of processes, so a secret belongs in Stdin.
 	Input []byte
 	Stdin io.Reader // used instead of Input if it is not nil; has no length limit
-	// StdinSize is the length of Stdin in bytes. Without it, the script fails if the
-	// server allows only one session at a time.
+	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a
+	// time.
 	StdinSize int64
 	// MaxStdout is how many bytes of standard output are kept. 0 means 1 MiB.
 	MaxStdout int64

@@ -32,8 +32,8 @@ type shell struct {
 	gone    func() // called once, after the channel is closed
 }
 
-// command starts the shell. It has no exclamation mark, line break or inner single
-// quote, because some login shells interpret these.
+// command is the command line that starts the shell. It contains no exclamation mark, line break or inner
+// single quote, because some login shells interpret these.
 const command = `sh -c 'printf "%%s\n" %s; while IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
 
 func mark() string {

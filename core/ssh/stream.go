@@ -35,8 +35,7 @@ func (c *Conn) Stream(ctx context.Context, s Script) (net.Conn, error) {
 	return &stream{shell: sh, addr: streamAddr(c.Config.String())}, nil
 }
 
-// stream is a shell as a net.Conn. Like the channels of x/crypto/ssh, it has no
-// deadlines.
+// stream adapts a shell to net.Conn. Like the channels of x/crypto/ssh, it has no deadlines.
 type stream struct {
 	*shell
 	addr streamAddr
@@ -59,7 +58,7 @@ func (s *stream) SetDeadline(time.Time) error      { return errDeadline }
 func (s *stream) SetReadDeadline(time.Time) error  { return errDeadline }
 func (s *stream) SetWriteDeadline(time.Time) error { return errDeadline }
 
-// maxSiblings is the maximum number of additional connections that one connection opens.
+// maxSiblings is the maximum number of additional SSH connections that a Conn opens in siblingStream.
 const maxSiblings = 8
 
 // siblingStream opens a stream over an additional connection to the same host. It is used if the

@@ -19,9 +19,9 @@ const uploadTimeout = 15 * time.Minute
 // sftpStart is the time limit for starting the SFTP subsystem.
 const sftpStart = 10 * time.Second
 
-// Upload copies size bytes from r to a remote file with mode 0600. If SFTP fails, it rewinds r and falls back
-// to cat. It returns the method used, "sftp" or "cat". The caller should upload to a temporary path, verify
-// the hash on the host, and then rename the file.
+// Upload copies "size" bytes from r to a remote file with mode 0600. If SFTP fails, it rewinds r and falls
+// back to cat. It returns the method used, "sftp" or "cat". The caller should upload to a temporary path,
+// verify the hash on the host, and then rename the file.
 func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size int64, progress func(sent int64)) (how string, err error) {
 	if err := c.checkConfirmed(); err != nil {
 		return "", err
@@ -70,8 +70,7 @@ func (c *Conn) uploadBySFTP(ctx context.Context, path string, r io.ReadSeeker, s
 	return uploadSFTP(client, path, r, size, progress)
 }
 
-// sftp starts a client that sends up to depth packets per file before it waits for an
-// answer.
+// sftp starts a client that sends up to "depth" packets per file before it waits for an answer.
 func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 	type result struct {
 		client *sftp.Client

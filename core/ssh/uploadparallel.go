@@ -38,7 +38,7 @@ const (
 	minPart = 1 << 20
 )
 
-// planUpload returns how to send size bytes.
+// planUpload chooses the plan for a file of the given size.
 func (c *Conn) planUpload(r io.Reader, size int64) uploadPlan {
 	w := near
 	if _, ok := r.(io.ReaderAt); ok && c.rtt >= farFrom {

@@ -1,16 +1,16 @@
-// Package textfile decodes text as editors and shells save it. Every text file that a person supplies
-// passes through this package before it is parsed.
+// Package textfile normalizes the encodings and line endings that editors and shells produce. Every text file
+// that a person supplies passes through this package before it is parsed.
 //
 // The invariant: files that look the same in an editor give the same bytes, in UTF-8 with LF line
 // ends. A file that has this form already stays unchanged, and lines keep their numbers.
 //
 //   - UTF-16 is recognized by its byte order mark, or by two ASCII characters at the start.
 //   - A byte order mark is removed from the start of every line, because people join files with cat.
-//   - CR LF ends a line. A single CR ends a line only if the first line ends with one. In other
-//     files a single CR is data, as in a script that removes this character.
+//   - CR LF ends a line. A lone CR ends a line only if the file's first line also ends with a lone CR.
+//     Otherwise it is kept as data, because a script may contain a literal CR.
 //
-// The package does not guess other encodings, such as Latin-1. Their bytes stay unchanged, and
-// Check finds them.
+// The package does not guess other encodings, such as Latin-1. Such text passes through unchanged, and Check
+// rejects it.
 //
 // The package must not know what the text means. Never use it for data that fleet only carries,
 // or for signed bytes.

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Destination is an open directory and the name under which the copy is stored in it. If the name
-// is empty, the content of the source goes directly into the open directory.
+// Destination holds an open directory and the name that the copy gets in that directory. If the name is
+// empty, the content of the source goes directly into the open directory.
 type Destination struct {
 	path    string // the path of the copy, for messages
 	dir     *os.File

@@ -24,9 +24,9 @@
 //     flushed to disk before the rename, and gets the old file's mode, owner and
 //     attributes.
 //   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
-//     temporary file is kept unless the disk is full. The next attempt hashes its blocks, and the sender
-//     skips the blocks that already match. It therefore does not matter how the last attempt ended. The
-//     next attempt also skips finished files that have the same size and the same modification time in
+//     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
+//     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
+//     The next attempt also skips finished files that have the same size and the same modification time in
 //     nanoseconds.
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.

@@ -117,7 +117,7 @@ func (r *Reader) Next() (Type, []byte, error) {
 	return Type(r.head[0]), p, nil
 }
 
-// swap gives the Reader another buffer, so that the payload of the last frame stays valid.
+// swap replaces the Reader's buffer, so that the payload of the last frame stays valid.
 func (r *Reader) swap(buf []byte) { r.buf = buf }
 
 // begin appends the type of a frame and leaves room for its length.
@@ -392,7 +392,7 @@ func parseID(p []byte) (uint32, error) {
 }
 
 // checkName returns an error if name is not a plain file name, for example because it contains a
-// slash. The entry of directory 0 must have an empty name.
+// slash. The top-level entry (in directory 0) must have an empty name.
 func checkName(dir uint32, name string) error {
 	switch {
 	case dir == 0 && name == "":

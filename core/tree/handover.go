@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Handed describes a Source or Destination that one process passes to another process of the same
-// account, as JSON. The file descriptor is passed separately. The other process opens everything
-// below the source or destination relative to this descriptor.
+// Handed is the JSON description with which a Source or Destination is passed between two processes of the
+// same account. The file descriptor is passed separately. The receiving process opens everything below the
+// source or destination relative to this descriptor.
 type Handed struct {
 	Path    []byte `json:"path,omitempty"`  // the path of the source or destination, for messages
 	Link    []byte `json:"link,omitempty"`  // the target, if the source is a symbolic link; no descriptor is passed for a link

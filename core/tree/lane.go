@@ -22,9 +22,9 @@ const (
 	MaxLanes = 16
 )
 
-// lane is one connection of a copy. put only adds frames to a buffer, and a goroutine sends them.
-// The copy can therefore read from the disk and send at the same time. All methods except Next are
-// safe for concurrent use.
+// lane is one of the connections that a copy uses. put() only adds frames to a buffer, and a goroutine sends
+// them. The copy can therefore read from the disk and send at the same time. All methods except Next are safe
+// for concurrent use.
 type lane struct {
 	conn net.Conn
 	*Reader
@@ -67,8 +67,8 @@ func (p patient) Read(b []byte) (int, error) {
 func (l *lane) put(frame func([]byte) []byte) error { return l.append(frame, 0) }
 
 // gather is like put, but lets small frames collect in the buffer. They are sent with the next put
-// or flush, or when there are enough of them (see the constant gathered). For both sides, a write
-// with one small frame costs as much as a write with thirty times as many bytes.
+// or flush, or when there are enough of them (see the constant gathered). Batching helps both sides, because
+// writing one small frame costs as much as writing thirty at once.
 func (l *lane) gather(frame func([]byte) []byte) error { return l.append(frame, gathered) }
 
 // flush sends the gathered frames.

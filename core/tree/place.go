@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// replaceable checks whether a new file or link can get this name. If a regular file has the name,
-// replaceable returns the status of that file. If the name is free or belongs to a symbolic link,
-// it returns nil. The new file then replaces the link itself, not the link's target. Anything else
-// with this name, such as a directory, is an error.
+// replaceable checks whether a new file or link may take this name. For an existing regular file, it returns
+// the stat result. It returns nil if the name is unused or is a symbolic link. In the latter case, the new
+// file replaces the link itself, not the link's target. Anything else with this name, such as a directory, is
+// an error.
 func replaceable(dir *os.File, name string) (*unix.Stat_t, error) {
 	st, err := statAt(dir, name)
 	switch {
@@ -49,7 +49,7 @@ func placeLink(dir *os.File, name, target string, mtime int64) error {
 	return nil
 }
 
-// placeSmall writes a small file under its name.
+// placeSmall creates or replaces a small file.
 func placeSmall(d *inDir, name string, f smallFrame) error {
 	if !d.fresh {
 		old, err := replaceable(d.fd, name)
@@ -129,9 +129,9 @@ func (d *inDir) permit(fd int, mode uint32) error {
 }
 
 // place gives a temporary file its mode, time and final name, and closes it. If the file
-// replaces an existing file (old is not nil), it gets the existing file's mode, owner and
-// attributes. It is then also flushed to disk before the rename, because a crash could
-// otherwise lose both the old and the new content.
+// replaces an existing file (`old` is not nil), it gets the existing file's mode, owner and attributes. It is
+// then also flushed to disk before the rename, because a crash could otherwise lose both the old and the new
+// content.
 func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *unix.Stat_t) error {
 	if old != nil {
 		mode = permOf(old)

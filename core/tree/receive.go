@@ -24,7 +24,7 @@ const (
 	endTimeout = 10 * time.Second
 )
 
-// ReceiveOptions are the options of a Receiver.
+// ReceiveOptions configures a Receiver.
 type ReceiveOptions struct {
 	Sum       Sum  // must be the same as the sender's
 	Recursive bool // accept directories and symbolic links too
@@ -32,7 +32,7 @@ type ReceiveOptions struct {
 	// exist with the right size and time are then not copied again.
 	Again bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
-	// numbers of files and bytes that were written so far. Several goroutines call these functions.
+	// number of files and bytes written so far. Several goroutines call these functions.
 	Trouble  func(Problem)
 	Progress func(files, bytes int64)
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
@@ -49,7 +49,7 @@ type Receiver struct {
 	main *lane
 	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
 
-	// Only the goroutine of Run uses these fields.
+	// Only the goroutine that calls Run uses these fields.
 	batch  []smallJob      // small files that have not been given to a writer yet
 	work   chan []smallJob // small files for the writers
 	blocks chan blockJob   // blocks from the main lane, for the writers
@@ -57,7 +57,7 @@ type Receiver struct {
 
 	mu       sync.Mutex
 	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
-	lanes    []*lane    // the additional connections, without main
+	lanes    []*lane    // the additional connections, excluding the main lane
 	dirs     map[uint32]*inDir
 	files    map[uint32]*inFile
 	lastDir  uint32 // the highest directory number so far

@@ -31,8 +31,8 @@ type inDir struct {
 	made  atomic.Uint32 // the last mode that permit() checked here, and whether new files get all of its bits
 }
 
-// parent returns the directory with the number id, and the name for a new entry in it. In directory
-// 0, the receiver chooses the name.
+// parent returns the directory with the given number, and the name for a new entry in it. In directory 0, the
+// receiver chooses the name.
 func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -178,7 +178,7 @@ func (r *Receiver) dirUp(p []byte) error {
 	return nil
 }
 
-// closeDir gives a complete directory its time and final mode.
+// closeDir sets a finished directory's modification time and final mode.
 func (r *Receiver) closeDir(d *inDir) error {
 	defer func() {
 		r.mu.Lock()

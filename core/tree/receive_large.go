@@ -22,11 +22,10 @@ const (
 	// lanesFrom is the file size, in bytes, from which additional connections speed up a copy.
 	lanesFrom = 4 << 20
 	page      = 4 << 10
-	// writeAtOnce is how many bytes one system call writes. For a write of this size, Linux takes
-	// memory from the current processor's list of free pages. For a larger write, it takes one
-	// larger block, which has often been unused for a long time. On a virtual machine, the host
-	// sometimes has to provide the memory for this block first, which takes several times as long
-	// as the copy itself.
+	// writeAtOnce is how many bytes one system call writes. Linux serves a write of this size from its
+	// per-CPU list of free pages. A larger write needs contiguous memory, which has often been idle for a
+	// long time. In a virtual machine, the hypervisor may first have to map that memory again, which takes
+	// several times as long as the copy itself.
 	writeAtOnce = 32 << 10
 )
 
@@ -478,7 +477,7 @@ func (f *inFile) settles(r *Receiver) bool {
 	return r.files[f.id] == f && f.ended && f.busy == 0 && (f.next == f.count || f.bad != nil || f.dropped)
 }
 
-// settle gives a complete file its name, or closes a failed one.
+// settle gives a complete file its final name, or closes a failed one.
 func (r *Receiver) settle(f *inFile) error {
 	err := f.bad
 	if err == nil && !f.dropped {

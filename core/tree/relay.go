@@ -11,7 +11,7 @@ import (
 // RelayOptions holds the callbacks of a Relay. Several goroutines call them.
 type RelayOptions struct {
 	Trouble  func(Problem)            // called for each file or directory that is not copied
-	Progress func(files, bytes int64) // called with the numbers of files and bytes that were written so far
+	Progress func(files, bytes int64) // called with the number of files and bytes written so far
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections.
 	WantsLanes func()

@@ -26,7 +26,7 @@ const (
 	// aheadLarge is the maximum number of large files that the sender has announced but not sent
 	// yet.
 	aheadLarge = 16
-	// namesAtOnce is how many names of a directory are read at a time.
+	// namesAtOnce is how many directory entries are read at a time.
 	namesAtOnce = 512
 	// maxDepth limits the depth of the tree, because the sender keeps every directory open until its whole
 	// subtree is sent.
@@ -36,7 +36,7 @@ const (
 	resultDelay = 2 * time.Second
 )
 
-// SendOptions are the options of a Sender.
+// SendOptions configures a Sender.
 type SendOptions struct {
 	Sum Sum // must be the same as the receiver's
 	// Again is true if an earlier attempt of this copy was interrupted.
@@ -60,7 +60,7 @@ type Sender struct {
 	main *lane
 	wg   sync.WaitGroup // waits for the goroutines that read from the lanes
 
-	queue    chan item     // items that walk has found, for Run
+	queue    chan item     // passes items from walk() to Run
 	large    chan struct{} // a semaphore that limits the number of announced large files
 	lastDir  uint32        // the highest directory number so far
 	lastFile uint32
@@ -499,5 +499,5 @@ func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
 	return s.main.gather(smallFrame{dir: d.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
 }
 
-// smallBuffers holds buffers for readSmallAt. They have one byte more than the largest small file.
+// smallBuffers holds buffers for readSmallAt. Each is one byte longer than the largest small file.
 var smallBuffers = sync.Pool{New: func() any { b := make([]byte, MaxSmall+1); return &b }}

@@ -60,9 +60,9 @@ func (s *Source) Close() error {
 	return s.file.Close()
 }
 
-// OpenSource opens the source of a copy. If recursive is false, the source must be a regular file
-// or a symbolic link to one. If recursive is true, it can also be a directory, and a symbolic link
-// is copied as a link unless a slash follows its name.
+// OpenSource opens the source of a copy. If `recursive` is false, the source must be a regular file or a
+// symbolic link to one. Otherwise the source can also be a directory, and a symbolic link is copied as a link
+// unless a slash follows its name.
 func OpenSource(t Files, at string, recursive bool) (*Source, error) {
 	look := t.Stat
 	if recursive {

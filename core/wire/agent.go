@@ -1,7 +1,7 @@
 package wire
 
 // Paths of the agent's socket API. Every request needs an API token. Without a
-// valid one, every path answers the same 401 (R31).
+// valid one, every path returns the same 401 response (R31).
 const (
 	PathIdentity = "/v1/identity" // GET: Identity
 	PathStatus   = "/v1/status"   // GET: AgentStatus

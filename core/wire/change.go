@@ -15,16 +15,15 @@ const CodeSignatureRequired = "signature_required"
 // HeaderSignature is the request header that contains a ChangeSignature.
 const HeaderSignature = "Fleet-Signature"
 
-// Change identifies a request that changes rights (R8). A person signs it with their SSH key. The
-// signature is sent in a header and not in the body, because older planes refuse unknown fields in
-// a body.
+// Change identifies a request that changes access rights (R8). A person signs it with their SSH key. The
+// signature is sent in a header and not in the body, because older planes refuse unknown fields in a body.
 type Change struct {
 	Method string
 	Path   string // as ChangePath returns it
 	Body   [sha256.Size]byte
 }
 
-// ChangeOf returns the Change for a request. path is the escaped path.
+// ChangeOf returns the Change for a request. The path must be URL-escaped.
 func ChangeOf(method, path string, body []byte) Change {
 	return Change{Method: method, Path: ChangePath(path), Body: sha256.Sum256(body)}
 }

@@ -134,18 +134,18 @@ type CheckBody struct {
 	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check goes to: the plane's, or its listener for mutual TLS
 	Lifecycle      Lifecycle       `json:"lifecycle"`
 	Readiness      *CheckReadiness `json:"readiness"` // null before the first probe run, so the plane keeps its stored blockers (R15)
-	// Own marks Readiness as a partial report. Until the probes have run once, agentd knows only the blockers
-	// that it detects itself, such as "draining". Own lists the code of every such blocker since agentd
-	// started. Readiness holds the ones that still apply, or is null if none do. The plane replaces only the
-	// stored blockers with these codes and keeps the rest (R15).
+	// The "own" field marks Readiness as a partial report. Until the probes have run once, agentd knows only
+	// the blockers that it detects itself, such as "draining". This field lists the codes of all such
+	// blockers that agentd has raised since it started. Readiness holds the ones that still apply, or is null
+	// if none do. The plane replaces only the stored blockers with these codes and keeps the rest (R15).
 	Own  []string         `json:"own,omitempty"`
 	Echo Requests         `json:"echo,omitzero"`  // the requests that the machine has answered
 	Have map[string]int64 `json:"have,omitempty"` // the version of each kind of material that the machine uses
 	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine.
 	Signers  []string  `json:"signers,omitempty"`
 	Capacity *Capacity `json:"capacity,omitempty"` // omitted until the first measurement
-	// Answers lists the optional requests that this agent supports: RequestLogs and RequestProbe. Older
-	// agents support neither.
+	// The "answers" field lists the optional requests that this agent supports: RequestLogs and RequestProbe.
+	// Older agents support neither.
 	Answers []string `json:"answers,omitempty"`
 	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
 	// (R18).

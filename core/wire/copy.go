@@ -2,8 +2,7 @@ package wire
 
 const (
 	// PathTree starts the agent's part of a copy. The client sends a TreeRequest with POST. After
-	// the HTTP Upgrade, both sides use the protocol UpgradeTree, which consists of the frames of
-	// package core/tree.
+	// the HTTP Upgrade, both sides speak the UpgradeTree protocol, which package core/tree implements.
 	PathTree    = "/v1/tree"
 	UpgradeTree = "fleet-tree/1"
 )
@@ -47,8 +46,8 @@ type TreeRequest struct {
 	// that the files go to the same place.
 	As        string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// Again is true if a connection of this copy was lost and the client tries again. If the
-	// previous attempt still runs, the agent ends it first.
+	// Again is true if the client is retrying after a lost connection. If the previous attempt still runs,
+	// the agent ends it first.
 	Again bool `json:"again,omitempty"`
 	// Sum is empty or TreeSumXXH64.
 	Sum string `json:"sum,omitempty"`

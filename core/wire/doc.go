@@ -11,8 +11,7 @@
 //
 //   - Schema names the document and its version, as in "fleet.machine/v1". It is
 //     left out where the document is part of another one.
-//   - A name that ends in _s is a number of seconds, _ms of milliseconds and
-//     _bytes of bytes.
+//   - The suffix of a field name gives its unit: _s for seconds, _ms for milliseconds, or _bytes.
 //   - A time is RFC 3339 in UTC. A null time means that the event has not happened.
 //   - A digest is a SHA-256 in lower-case hexadecimal.
 //   - A Message, Detail, Hint, Remedy or Error text is for people. Programs

@@ -2,7 +2,7 @@ package wire
 
 import "strings"
 
-// Paths of the enrollment with a short code (R7).
+// Paths for enrolling a machine with a short code (R7).
 const (
 	// The machine sends its requests to these paths.
 	PathEnroll     = "/v1/enroll"      // POST EnrollRequest
@@ -98,9 +98,8 @@ const (
 	EnrollApproved = "approved" // returned only once
 )
 
-// EnrollPollAnswer answers POST /v1/enroll/poll. The bearer token of that request
-// is the poll secret. The answer contains no secret. The fields after PollS are
-// set if the status is EnrollApproved.
+// EnrollPollAnswer answers POST /v1/enroll/poll. The request uses the poll secret as its bearer token. The
+// answer contains no secret. The fields after PollS are set if the status is EnrollApproved.
 type EnrollPollAnswer struct {
 	Status     string  `json:"status"`
 	PollS      float64 `json:"poll_s,omitempty"` // the time to wait until the next poll
@@ -110,13 +109,13 @@ type EnrollPollAnswer struct {
 	Owner      string  `json:"owner,omitempty"`
 }
 
-// CodeRequest is the body of a request to show, approve or deny the enrollment with a short code.
-// Name, Labels and Touch are used only by an approval.
+// CodeRequest is the body of a request to show, approve or deny an enrollment, which is identified by its
+// short code. Name, Labels and Touch are used only by an approval.
 type CodeRequest struct {
 	Code   string            `json:"code"`
 	Name   string            `json:"name,omitempty"` // takes precedence over the name that the machine suggests
 	Labels map[string]string `json:"labels,omitempty"`
-	Touch  *Touch            `json:"touch,omitempty"` // signature over ApproveSubject, if the plane requires a touch
+	Touch  *Touch            `json:"touch,omitempty"` // signature over ApproveSubject, if the plane runs with --require-touch
 }
 
 // Schemas of enrollments.

@@ -28,8 +28,8 @@ type ErrorDetail struct {
 	Code    string   `json:"code"`
 	Message string   `json:"message,omitempty"`
 	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
-	Machine string   `json:"machine,omitempty"` // with CodeRevoked: the ID of the deleted machine
-	Deleted *Deleted `json:"deleted,omitempty"` // with CodeDeleted
+	Machine string   `json:"machine,omitempty"` // the ID of the deleted machine; set only for CodeRevoked
+	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
 	// Want accompanies CodeNotFound when a machine asks for an unavailable version of a material. It names
 	// the version to fetch instead.
 	Want map[string]int64 `json:"want,omitempty"`

@@ -5,8 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// Exact is a text that can contain any bytes, such as an argument of a command. In JSON, it is a
-// string, or {"b64": "…"} if it is not valid UTF-8.
+// Exact is a value, such as a command argument, that can contain arbitrary bytes. In JSON, it is a string, or
+// {"b64": "…"} if it is not valid UTF-8.
 type Exact string
 
 type exactBytes struct {

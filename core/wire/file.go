@@ -5,9 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// PathFiles is followed by a path on the machine, escaped as one path segment, so
-// that the path can contain any bytes. A relative path, or one that starts with ~/,
-// starts in the account's home directory.
+// PathFiles is the URL prefix for file operations. The file's path follows, escaped as a single URL segment
+// so that it can contain any bytes. Relative paths and ~/ are resolved against the account's home directory.
 const PathFiles = "/v1/files/"
 
 // Schemas of files.

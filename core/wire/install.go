@@ -26,7 +26,7 @@ type Install struct {
 type Matched struct {
 	Account  bool `json:"account"`   // SSH has authenticated the account
 	HostKey  bool `json:"host_key"`  // the host key matches its pin
-	PlaneRow bool `json:"plane_row"` // the plane's machine record is the right one
+	PlaneRow bool `json:"plane_row"` // the plane confirmed that the agent belongs to the selected machine
 }
 
 // HostKey is the key of an SSH server, together with the known_hosts lines for that server.

@@ -24,7 +24,7 @@ const (
 	SchemaOverview = "fleet.overview/v1"
 )
 
-// Limits of one request or answer.
+// Size limits for a single request or answer.
 const (
 	MaxPage    = 1000   // machines in a page, or words in Words
 	MaxResolve = 10_000 // words in a ResolveRequest
@@ -57,7 +57,7 @@ func CanStartMachineID(s string) bool {
 	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
 }
 
-// Words answers PathNames and PathLabels with sorted words.
+// Words is the sorted list of completions that PathNames and PathLabels return.
 type Words struct {
 	Schema string   `json:"schema"`
 	More   bool     `json:"more"` // there are more matches than Words lists

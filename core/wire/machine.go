@@ -54,7 +54,7 @@ type Machine struct {
 	Orders         MachineOrders     `json:"orders"`
 	Requests       MachineRequests   `json:"requests"`
 	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
-	Capacity       *Capacity         `json:"capacity,omitempty"` // from the last check; left out if that check had none
+	Capacity       *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
@@ -216,7 +216,8 @@ type DeletionsRequest struct {
 	Machines []string `json:"machines"` // IDs
 }
 
-// Deletions answers a DeletionsRequest. For a missing machine, DELETE /v1/machines/{id} gives the reason.
+// Deletions answers a DeletionsRequest. It lists only the machines that were deleted. To find out why a
+// machine is not listed, send DELETE /v1/machines/{id}.
 type Deletions struct {
 	Deleted []DeleteAnswer `json:"deleted"`
 }

@@ -7,8 +7,9 @@ import (
 	"strconv"
 )
 
-// AppendJSON appends the bytes that encoding/json writes for m without HTML escapes. It is several
-// times as fast, which decides the speed of long lists. FuzzMachineJSON fails if a field is missing here.
+// AppendJSON appends the JSON encoding of m. The output matches encoding/json with HTML escaping off, but is
+// produced several times faster, which matters for long lists. FuzzMachineJSON fails if a field is missing
+// here.
 func (m *Machine) AppendJSON(to []byte) []byte {
 	b := jsonText(to).raw("{")
 	if m.Schema != "" {
@@ -37,8 +38,8 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	return b.raw("}")
 }
 
-// jsonText is JSON that is being written. A method with the parameter before appends this text
-// unchanged, and then a value.
+// jsonText is a buffer for building JSON. Its methods append their "before" argument verbatim, followed by
+// the encoded value.
 type jsonText []byte
 
 func (b jsonText) blocker(x Blocker) jsonText {
@@ -137,7 +138,8 @@ func (b jsonText) float(before string, f *float64) jsonText {
 	return b.unusual(*f)
 }
 
-// unusual lets encoding/json write a value. A number that JSON cannot hold becomes null.
+// unusual falls back to encoding/json for a value that the fast path cannot encode. A number that JSON cannot
+// hold becomes null.
 func (b jsonText) unusual(v any) jsonText {
 	out := bytes.NewBuffer(b)
 	enc := json.NewEncoder(out)

@@ -1,6 +1,6 @@
 package wire
 
-// Paths of the material that the plane distributes, and of its rotation (R26).
+// Paths for fetching and rotating the material that the plane distributes (R26).
 const (
 	PathMaterial  = "/v1/material"  // for machines, followed by /{kind}/{version}
 	PathRotations = "/v1/rotations" // for persons, followed by /{kind}
@@ -47,8 +47,9 @@ type RotationRequest struct {
 	Drill  bool    `json:"drill,omitempty"`
 	DrillS float64 `json:"drill_s,omitempty"`
 	// Statement holds the new URL or root certificates, and Signature is a person's signature over it. Both
-	// are required to rotate these two kinds of material. An abort also needs them if any machine may already
-	// have the new value. In that case, the statement restores the previous value under a higher version.
+	// are required to rotate these two kinds of material. An abort also needs both fields if any machine may
+	// already have the new value. In that case, the statement restores the previous value under a higher
+	// version.
 	Statement string `json:"statement,omitempty"`
 	Signature string `json:"signature,omitempty"`
 }

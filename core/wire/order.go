@@ -43,7 +43,7 @@ type Order struct {
 
 	Argv      []Exact          `json:"argv"`                // the command and its arguments, which no shell interprets
 	Env       map[string]Exact `json:"env,omitempty"`       // variables that are added to the normal environment of a session
-	Input     []byte           `json:"input,omitempty"`     // standard input; empty: /dev/null
+	Input     []byte           `json:"input,omitempty"`     // standard input; if empty, the command reads from /dev/null
 	Workspace string           `json:"workspace,omitempty"` // the workspace to run in
 	Dir       string           `json:"dir,omitempty"`       // as in SessionRequest.Dir
 
@@ -68,7 +68,7 @@ var (
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")
 	errOrderInput    = fmt.Errorf("the input of an order is longer than %d KiB", MaxOrderInput>>10)
 	errOrderTimeout  = errors.New("the timeout of an order is negative")
-	errOrderExpiry   = fmt.Errorf("an order must expire after the time of its signature, and at most %d days later", int(MaxOrderLife/(24*time.Hour)))
+	errOrderExpiry   = fmt.Errorf("an order must expire after it is signed, but at most %d days later", int(MaxOrderLife/(24*time.Hour)))
 )
 
 // IsOrderID reports whether s is valid as the ID of an order. Order.Replaces must have the same

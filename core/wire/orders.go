@@ -1,6 +1,6 @@
 package wire
 
-// HTTP paths of the plane for orders.
+// The plane's HTTP paths for orders.
 const (
 	// PathOrders accepts a new order (POST OrderSubmission, answered with OrderRecord) and lists
 	// orders (GET, answered with Orders). PathOrders/MACHINE/ID returns one order (GET), and
@@ -128,8 +128,8 @@ type OrderRecord struct {
 	ExpiresAt   Time   `json:"expires_at"`
 	SizeBytes   int64  `json:"size_bytes"`
 	Alone       bool   `json:"alone,omitempty"`
-	// Argv is the command. The plane does not know it. fleet adds it if the order was submitted on
-	// this workstation, or if fleet has asked the machine.
+	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
+	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
 }
 
@@ -153,11 +153,11 @@ type OrderFilter struct {
 
 // OrderClaim is the request with which a machine asks for the next order that it can start.
 type OrderClaim struct {
-	// Have lists the machine's claimed orders, until the plane acknowledges that they have ended. If a
-	// claimed order is not listed, the plane assumes that its offer was lost and sends the order again, even
-	// after expiry. If the order may no longer run, for example because its submitter was locked, the plane
-	// cancels it instead. A delayed request can thus cancel an order that is already running. The machine's
-	// next report then corrects the state.
+	// Have lists the orders that the machine has claimed. An order stays in the list until the plane
+	// acknowledges its end. If a claimed order is not listed, the plane assumes that the OrderOffer was lost
+	// and sends the order again, even after expiry. If the order may no longer run, for example because its
+	// submitter was locked, the plane cancels it instead. A delayed request can thus cancel an order that is
+	// already running. The machine's next report then corrects the state.
 	Have []string `json:"have,omitempty"`
 	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
 	Idle bool     `json:"idle,omitempty"` // nothing runs, so the machine can start an order that must run alone
@@ -166,7 +166,7 @@ type OrderClaim struct {
 // OrderOffer answers an OrderClaim.
 type OrderOffer struct {
 	ID     string  `json:"id,omitempty"`    // empty if no order can start now
-	Claim  int64   `json:"claim,omitempty"` // how often the plane has handed out this order
+	Claim  int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
 	Lane   string  `json:"lane,omitempty"`
 	Sealed []byte  `json:"sealed,omitempty"`
 	LeaseS float64 `json:"lease_s,omitempty"` // see OrderLease

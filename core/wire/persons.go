@@ -45,7 +45,7 @@ type PersonKey struct {
 type PersonRequest struct {
 	Name     string  `json:"name"`
 	Role     string  `json:"role"`
-	ExpiresS float64 `json:"expires_s,omitempty"` // lifetime of the invitation; 0: the plane's default
+	ExpiresS float64 `json:"expires_s,omitempty"` // lifetime of the invitation; 0 selects the plane's default
 }
 
 // PersonInvited answers a PersonRequest. It is the only document that contains the
@@ -93,8 +93,8 @@ const (
 	PersonKeyRemoved = "key_removed"
 )
 
-// PersonChanged answers a change to a person. The fields after Change describe the effects of the
-// change.
+// PersonChanged is the response to a request that modifies a person. The "change" field names the operation,
+// and the fields after it describe the effects.
 type PersonChanged struct {
 	Schema      string   `json:"schema"`
 	Name        string   `json:"name"`

@@ -1,6 +1,6 @@
 package wire
 
-// Paths of the plane that need no login.
+// The plane serves these paths without a login.
 const (
 	PathHealthz = "/healthz"
 	PathVersion = "/version"

@@ -5,7 +5,7 @@ package wire
 const (
 	NamespaceLogin    = "fleet-login@v1"    // for a LoginMessage: a person logs in
 	NamespaceAdmit    = "fleet-admit@v1"    // for an AdmitMessage: a person admits a machine and touches a security key
-	NamespaceChange   = "fleet-change@v1"   // for a ChangeMessage: a person changes rights (R8)
+	NamespaceChange   = "fleet-change@v1"   // for a ChangeMessage: a person changes access rights (R8)
 	NamespaceArtifact = "fleet-artifact@v1" // for the manifest of an artifact
 	NamespaceMaterial = "fleet-material@v1" // for a Statement
 	NamespaceOrder    = "fleet-order@v1"

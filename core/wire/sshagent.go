@@ -12,8 +12,8 @@ const maxSSHAgentMessage = 256 << 10
 // SSHAgentFailure is the message with which an ssh-agent refuses a request.
 const SSHAgentFailure = "\x00\x00\x00\x01\x05"
 
-// ReadSSHAgentMessage reads one message of the ssh-agent protocol (PROTOCOL.agent of OpenSSH). The
-// result has four bytes for the length, one for the type, and then the content.
+// ReadSSHAgentMessage reads one ssh-agent message (see OpenSSH's PROTOCOL.agent). The result has four bytes
+// for the length, one for the type, and then the content.
 func ReadSSHAgentMessage(r io.Reader) ([]byte, error) {
 	m := make([]byte, 4)
 	if _, err := io.ReadFull(r, m); err != nil {

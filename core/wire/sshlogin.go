@@ -1,15 +1,15 @@
 package wire
 
 // SSHLogin holds the environment, the umask and the resource limits of a person's SSH connection to the
-// machine. The sessions of that connection start with the same values.
+// machine. Sessions started over that connection inherit these values.
 type SSHLogin struct {
 	Env    []Bytes `json:"env"` // K=V
 	Umask  int     `json:"umask"`
 	Limits []Limit `json:"limits,omitempty"`
 }
 
-// Limit is a resource limit of getrlimit(2). Resource is an RLIMIT constant of the machine's operating
-// system.
+// Limit is a resource limit, as reported by getrlimit(2). The "resource" field holds an RLIMIT constant,
+// whose value depends on the machine's operating system.
 type Limit struct {
 	Resource int    `json:"resource"`
 	Soft     uint64 `json:"soft"`

@@ -32,18 +32,18 @@ type Statement struct {
 	// Version increases with every statement of the same kind. A machine accepts only a version higher than
 	// the one that it already has.
 	Version int64 `json:"version"`
-	// Planes are the current URLs of the plane that the statement is for. A machine
-	// with another plane ignores the statement.
+	// Planes identifies the intended plane by its current URLs. A machine that belongs to a different plane
+	// ignores the statement.
 	Planes   []string   `json:"planes"`
 	URL      string     `json:"url,omitempty"`       // set only if Kind is MaterialURL
 	RootsPEM string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots, in PEM
 	SignedAt HashedTime `json:"signed_at"`
 }
 
-// HighestVersion returns the highest version that may be signed at time t, which is the number of minutes
-// since 1970. The plane chooses versions, so without this limit a compromised plane could get the maximum
-// version signed and block all later statements. With the limit, a higher version is available a minute
-// later.
+// HighestVersion returns the highest version that may be signed at time t. This limit is the number of
+// minutes since 1970. The plane chooses versions, so without this limit a compromised plane could get the
+// maximum version signed and block all later statements. With the limit, a higher version is available a
+// minute later.
 func HighestVersion(t time.Time) int64 { return t.Unix() / 60 }
 
 // Value returns the new URL, or the new roots in PEM.

@@ -25,8 +25,8 @@ const (
 	WatchRemoved    = "removed"    // the file or directory was removed or moved elsewhere, with everything below it
 	WatchRenamed    = "renamed"    // a file or directory tree was moved to Path, replacing anything there; From is its old path
 	// WatchOverflow means that events were lost; see WatchEvent.Reason. The client must read everything again
-	// after the next WatchReady. If it set the "initial" parameter, it must rebuild its file list from the
-	// WatchExists events that follow.
+	// after the next WatchReady. A client that set the "initial" parameter must rebuild its file list from
+	// the WatchExists events that follow.
 	WatchOverflow = "overflow"
 	// WatchUnwatched means that changes below the directory Path are not reported. Reason tells
 	// why.
@@ -48,7 +48,7 @@ const (
 	UnwatchedTwice     = "twice"     // the same directory is already watched under another path
 )
 
-// Codes of errors about watches.
+// Error codes for watches.
 const (
 	CodeWatchLimit = "watch_limit" // the system's limit for watches is reached; the hint names it
 	CodeWatchGone  = "watch_gone"  // the watched file or directory was removed or moved

@@ -11,9 +11,9 @@ import (
 // DELETE removes it. The agent answers after all clones and scripts have finished.
 const PathWorkspaces = "/v1/workspaces"
 
-// HeaderPrepare in a request for a session asks for the output of the workspace's prepare script. The
-// agent then sends interim responses with the status 102. In these, the header has a piece of the output in
-// base64. The first one comes at once and is empty. Older agents ignore the header.
+// HeaderPrepare is set on a session request to stream the output of the workspace's prepare script. The agent
+// then sends interim responses (status 102), each with a base64-encoded chunk of output in this header. The
+// first response is sent immediately and carries no output. Older agents ignore the header.
 const HeaderPrepare = "Fleet-Prepare"
 
 // Schemas of workspaces.
@@ -22,7 +22,7 @@ const (
 	SchemaWorkspaces = "fleet.workspaces/v1"
 )
 
-// Codes of refusals about workspaces.
+// Error codes for workspace operations.
 const (
 	CodeWorkspaceBusy   = "workspace_busy"   // a session runs in the workspace
 	CodeWorkspaceFailed = "workspace_failed" // a checkout or the prepare script failed
@@ -47,14 +47,14 @@ type WorkspaceRequest struct {
 	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to the account's login shell
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the time limit for each script; 0 selects the agent's default
 
-	// Env is the environment of git. It is not stored.
+	// Env holds environment variables for git. The agent does not store them.
 	Env map[string]string `json:"env,omitempty"`
 }
 
 // WorkspaceRepo is a git repository that is checked out in a workspace.
 type WorkspaceRepo struct {
 	URL    string `json:"url"`
-	Branch string `json:"branch,omitempty"` // empty: the repository's default branch
+	Branch string `json:"branch,omitempty"` // if empty, the repository's default branch is used
 	Dir    string `json:"dir,omitempty"`    // relative to the workspace; empty for the first repository
 }
 
@@ -123,9 +123,9 @@ type Workspace struct {
 // WorkspaceUsage says how large a workspace is, and when it was last used.
 type WorkspaceUsage struct {
 	SizeBytes int64   `json:"size_bytes"` // disk space, without bound directories
-	UsedAt    Time    `json:"used_at"`    // the last start of a session or change of a file; now, while a session runs
+	UsedAt    Time    `json:"used_at"`    // when a session last started or a file last changed; the current time if a session is running
 	IdleS     float64 `json:"idle_s"`     // the time since UsedAt, by the machine's clock
-	Partial   bool    `json:"partial"`    // some files are not counted, because they cannot be read or the time ran out
+	Partial   bool    `json:"partial"`    // the scan timed out or could not read some files
 }
 
 // Workspaces answers GET /v1/workspaces.

@@ -28,8 +28,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Place identifies a server for its pins: the name of its host key (HostKeyAlias, host,
-// or [host]:port) and the jump hosts that lead to it.
+// Place is the identity under which a server's keys are pinned. It consists of the host key name
+// (HostKeyAlias, host, or [host]:port) and the jump hosts that lead to the server.
 type Place struct {
 	Name  string
 	Chain string // "" for a direct connection
@@ -120,8 +120,8 @@ func (s *Store) Pins(p Place) ([]Pin, error) {
 	return nil, nil
 }
 
-// Set replaces all pins of p with key. It also stores how the person confirmed the key (see
-// Pin.By).
+// Set pins the given key for p, replacing any existing pins. It also stores how the person confirmed the key
+// (see Pin.By).
 func (s *Store) Set(ctx context.Context, p Place, key ssh.PublicKey, by string) error {
 	pin := Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()),
 		Fingerprint: ssh.FingerprintSHA256(key), By: by, At: wire.TimeTextOf(time.Now())}
@@ -157,8 +157,8 @@ func (s *Store) update(ctx context.Context, change func(*pinFile) error) error {
 	return durable.UpdateJSON(ctx, s.path, &f, func() error { return change(&f) })
 }
 
-// Check compares the host key of a server with the pins of that server. It returns true if the key
-// is pinned, false if there are no pins, and an error if only other keys are pinned.
+// Check compares a server's host key with the keys pinned for that server. It returns true if the key is
+// pinned, false if there are no pins, and an error if only other keys are pinned.
 func Check(p Place, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	if len(pins) == 0 {
 		return false, nil
@@ -267,8 +267,7 @@ func CertificateAlgorithms(algorithms []string) []string {
 	return out
 }
 
-// CheckFingerprint returns an error unless want has the form SHA256:…, as printed by
-// ssh-keygen -l.
+// CheckFingerprint returns an error unless "want" has the form SHA256:…, as printed by ssh-keygen -l.
 func CheckFingerprint(want string) error {
 	b, ok := strings.CutPrefix(want, "SHA256:")
 	if raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(b, "=")); !ok || err != nil || len(raw) != 32 {
@@ -277,7 +276,7 @@ func CheckFingerprint(want string) error {
 	return nil
 }
 
-// SameFingerprint reports whether want is the fingerprint of the key.
+// SameFingerprint reports whether the key has the given fingerprint.
 func SameFingerprint(want string, key ssh.PublicKey) bool {
 	return strings.TrimRight(want, "=") == ssh.FingerprintSHA256(Plain(key))
 }

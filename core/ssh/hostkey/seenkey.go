@@ -105,8 +105,8 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 	return false, nil
 }
 
-// CheckHops returns an error if a fingerprint names a host that is not on the route. hops lists all names of
-// each host on the route.
+// CheckHops returns an error if a fingerprint names a host that is not on the route. "hops" lists all names
+// of each host on the route.
 func CheckHops(given []Fingerprint, hops [][]string) error {
 	for _, f := range given {
 		known := f.Hop == ""

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxKept is the maximum number of cached answers. Each has a few kilobytes.
+	// maxKept is the maximum number of cached answers. Each takes a few kilobytes.
 	maxKept = 256
 	// abandoned is the age at which a temporary file is removed, because its writer
 	// must have crashed.

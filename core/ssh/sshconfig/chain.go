@@ -40,10 +40,10 @@ const maxJumps = 16
 
 // Chain resolves a destination and its jump hosts. Like `ssh -J`, it resolves each jump host
 // with the same -F, with the user and port from the ProxyJump, and without the other flags. If
-// the first jump host has a ProxyJump itself, the hosts in that ProxyJump come before it.
+// the first jump host has a ProxyJump itself, the hosts in that ProxyJump are prepended to the chain.
 //
-// A jump host without IdentityFile, CertificateFile, IdentityAgent and IdentitiesOnly uses the
-// keys and the ssh-agent of the target. ssh itself would use its default keys.
+// If a jump host sets none of IdentityFile, CertificateFile, IdentityAgent and IdentitiesOnly, fleet uses the
+// target's keys and ssh-agent for it. ssh itself would use its default keys.
 func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, error) {
 	target, err := r.Resolve(ctx, dest, f)
 	if err != nil {
@@ -109,7 +109,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 			return nil, nil, err
 		}
 		if i > 0 {
-			out[i].ProxyJump = "" // the hosts before it are in the list
+			out[i].ProxyJump = "" // the list already contains the preceding jump hosts
 		}
 	}
 	return out, args, nil

@@ -39,7 +39,7 @@ type Config struct {
 	CASignatureAlgorithms []string
 	UserKnownHostsFiles   []string
 	GlobalKnownHostsFiles []string
-	RevokedHostKeys       []string // files with lists of public keys, or with key revocation lists
+	RevokedHostKeys       []string // files that hold public keys or a key revocation list
 
 	// Options for the connection.
 	ProxyJump     string // as the person wrote it; see Chain

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Fields returns the lines of `ssh -G` in its order, with tokens, variables and ~
-// expanded. A value that cannot be expanded stays unchanged.
+// Fields returns the output lines of `ssh -G` in their original order, with tokens, variables and ~ expanded.
+// A value that cannot be expanded stays unchanged.
 func (c *Config) Fields() []Line {
 	out := make([]Line, 0, len(c.dump.lines))
 	for _, l := range c.dump.lines {

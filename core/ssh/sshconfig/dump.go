@@ -27,7 +27,7 @@ func parseDump(out string) dump {
 	return d
 }
 
-// without returns the dump without some keywords.
+// without returns a copy of the dump that omits the given keywords.
 func (d dump) without(keywords ...string) dump {
 	return dump{slices.DeleteFunc(slices.Clone(d.lines), func(l Line) bool { return slices.Contains(keywords, l.Keyword) })}
 }

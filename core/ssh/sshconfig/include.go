@@ -292,7 +292,7 @@ func (v *inputs) compareTrace(t *trace) string {
 		programs += f.programs
 	}
 	if t.skipped != programs {
-		return "ssh does not say whether it ran the program of a Match exec"
+		return "ssh does not say whether it ran a Match exec program"
 	}
 	for _, f := range v.files {
 		if !f.read && !f.optional {

@@ -11,7 +11,7 @@ import (
 )
 
 // Person holds the environment and working directory in which a person ran a command. fleet-host runs ssh
-// with both, so that it gets the same answer as the command itself would.
+// with both, so that fleet-host gets the same answer as the command itself would.
 type Person struct {
 	Environ []string
 	Dir     string
@@ -44,7 +44,7 @@ func (r Resolver) lookup(name string) (value string, set bool) {
 	return "", set
 }
 
-// absolute returns the absolute form of a file name. A relative name starts at the person's working
+// absolute returns the absolute form of a file name. A relative name is resolved against the person's working
 // directory.
 func (r Resolver) absolute(name string) (string, error) {
 	if r.Person == nil || filepath.IsAbs(name) {

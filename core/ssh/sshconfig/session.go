@@ -7,7 +7,7 @@ import (
 
 // Session holds the options that apply to one command and not to its connection.
 type Session struct {
-	Env     map[string]string // the variables of SendEnv and SetEnv
+	Env     map[string]string // the variables selected by SendEnv or defined by SetEnv
 	Agent   string            // the socket of the ssh-agent that can be forwarded, or ""
 	Forward bool              // ForwardAgent is on
 }

@@ -15,7 +15,7 @@
 //   - the ssh program (path, device, inode, size, times), and the files and variables that its libraries
 //     read, such as /etc/services and LC_ALL
 //   - the account, its home directory, and the name of this computer
-//   - the arguments, and whether the files of -i exist
+//   - the arguments, and whether the files given with -i exist
 //   - the content, owner and mode of every configuration file, or the fact that it is missing.
 //     fleet finds the files by following each Include. If an Include contains a wildcard, the
 //     digest covers all names in each directory that ssh searches.
@@ -70,7 +70,7 @@ var ErrNoSSH = errors.New("no ssh program in PATH")
 // errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like ErrNoSSH.
 var errNoAccount = errors.New("ssh does not run for a user ID without a passwd line")
 
-// noSSH returns the error for a task that needs ssh. why is ErrNoSSH or errNoAccount.
+// noSSH returns the error for a task that needs ssh. "why" is ErrNoSSH or errNoAccount.
 func noSSH(what string, why error) error {
 	f := fault.New(fault.Failure, "no_ssh", "%s: %w", what, why)
 	if errors.Is(why, errNoAccount) {

@@ -16,8 +16,8 @@ import (
 // Sets of tokens, from the section TOKENS of ssh_config(5).
 const (
 	tokensCommon = "%CdhijkLlnpru"
-	// tokensProxy are the tokens of ProxyCommand and ProxyJump. ssh also accepts %k,
-	// which the manual does not list.
+	// tokensProxy lists the tokens allowed in ProxyCommand and ProxyJump. ssh also accepts %k, which the
+	// manual does not list.
 	tokensProxy = "%hknpr"
 )
 
@@ -82,8 +82,8 @@ func cannotExpand(s, format string, args ...any) error {
 	return fault.New(fault.Failure, "ssh_config", "cannot expand %q: %s", s, fmt.Sprintf(format, args...))
 }
 
-// file expands a file name: first a leading ~, and then tokens and ${VAR}. Their values
-// are not expanded again.
+// file expands a file name: first a leading ~, and then tokens and ${VAR}. Substituted values are not
+// expanded again.
 func (p *expander) file(s string) (string, error) {
 	t, err := p.tilde(s)
 	if err != nil {
@@ -223,7 +223,7 @@ func addr(host string, port int) string {
 	return host + ":" + strconv.Itoa(port)
 }
 
-// account returns the user of this process and its home directory.
+// account returns the current user's name and home directory.
 func account() (name, home string) {
 	if u, err := user.Current(); err == nil {
 		return u.Username, u.HomeDir

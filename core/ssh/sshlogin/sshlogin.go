@@ -95,7 +95,7 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	return ssh.PublicKeys(rest...), nil
 }
 
-// tracked is a signer that records in its Login whether it signed. RSA always signs with
+// tracked wraps a signer and records the outcome of each signing attempt in the Login. RSA always signs with
 // SHA-2.
 type tracked struct {
 	ssh.Signer

@@ -65,8 +65,7 @@ const (
 // Frames between agentd and the session host. A client must not send them.
 //
 // Hello is the first frame on each connection that agentd opens. Its payload is the session's
-// token, which proves to the session host that it talks to agentd. The next frame is one of
-// these:
+// token, which proves to the session host that the peer is agentd. The next frame is one of these:
 //
 //   - Query asks for the state of the session. The session host answers with Info, whose
 //     payload is the JSON of an InfoAnswer.
