@@ -100,16 +100,9 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Mac
 // howToUninstall returns instructions for removing the agent from a deleted machine.
 func howToUninstall(links []operator.Link, machine string) string {
 	for _, l := range links {
-		if l.Machine != machine {
-			continue
+		if l.Machine == machine {
+			return "run: " + command.Quote(l.UninstallAtHost()...)
 		}
-		args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
-		if l.Scope != "" {
-			args = append(args, "--scope", l.Scope)
-		} else if !strings.ContainsAny(l.Host, "@:") {
-			args[2] = "ssh://" + l.Host
-		}
-		return "run: " + command.Quote(args...)
 	}
 	return "run fleet uninstall ACCOUNT@HOST, or agentd uninstall on the machine"
 }

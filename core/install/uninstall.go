@@ -80,7 +80,7 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 	case r.orphan && Running(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: the agent's files at %s are gone, but the plane has recently heard from %s", r.config, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
-				command.Quote(append([]string{"fleet", "uninstall", r.link.Host}, r.link.SSHArgs...)...), row.ID)
+				command.Quote(r.link.UninstallAtHost()...), row.ID)
 	case missing != nil && Running(row):
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but the plane has recently heard from %s", missing, row.Name).
 			WithHint("to set the right destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)

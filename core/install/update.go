@@ -295,6 +295,9 @@ func (r *run) restartInto(ctx context.Context, deed func(context.Context, Agent)
 		}
 		select {
 		case <-ctx.Done():
+			if err == nil {
+				return fmt.Errorf("the agent did not restart within %s: the old process still answers", restartTimeout)
+			}
 			return fmt.Errorf("the agent did not restart within %s: %v", restartTimeout, err)
 		case <-time.After(wait):
 			wait = min(2*wait, time.Second)

@@ -225,7 +225,7 @@ fi
 swap "versions/$2" current
 flush .`})
 	if err != nil {
-		return fmt.Errorf("cannot switch to version %s on the machine: %w", id[:12], err)
+		return fmt.Errorf("cannot switch to version %.12s on the machine: %w", id, err)
 	}
 	return nil
 }

@@ -140,3 +140,15 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 	}
 	return Link{}, false, nil
 }
+
+// UninstallAtHost returns the command that removes the agent without changing the machine's record. It makes
+// sure that fleet does not mistake the host for the name of a machine.
+func (l Link) UninstallAtHost() []string {
+	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
+	if l.Scope != "" {
+		args = append(args, "--scope", l.Scope)
+	} else if !strings.ContainsAny(l.Host, "@:") {
+		args[2] = "ssh://" + l.Host
+	}
+	return args
+}

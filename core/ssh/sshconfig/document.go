@@ -73,7 +73,7 @@ var supported = map[string]bool{
 	"hostkeyalias": true, "hostkeyalgorithms": true, "casignaturealgorithms": true,
 	"userknownhostsfile": true, "globalknownhostsfile": true, "revokedhostkeys": true,
 	"kexalgorithms": true, "ciphers": true, "macs": true, "rekeylimit": true,
-	"proxyjump": true, "proxycommand": true, "addressfamily": true, "bindaddress": true, "connecttimeout": true,
+	"proxyjump": true, "proxycommand": true, "proxyusefdpass": true, "addressfamily": true, "bindaddress": true, "connecttimeout": true,
 	"serveraliveinterval": true, "serveralivecountmax": true, "sendenv": true, "setenv": true, "forwardagent": true,
 	"canonicaldomains": true, "canonicalizefallbacklocal": true, "canonicalizehostname": true, "canonicalizemaxdots": true,
 	"canonicalizepermittedcnames": true, "ignoreunknown": true, "tag": true,
