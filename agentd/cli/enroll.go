@@ -185,7 +185,7 @@ func (e *enrolling) printResult() error {
 		words = "updated to " + e.doc.UpdatedTo
 	}
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
-	e.Notef("the agent is %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
+	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
 	if recipient, err := agent.OrderRecipient(e.dirs.Data); err == nil {
 		address := order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}
 		e.Notef("before the first order, run on your own computer: fleet host audience %s %s", e.doc.Machine, address)

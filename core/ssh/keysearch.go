@@ -91,7 +91,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 		s.again, s.searching = true, cmp.Or(s.searching, &seen.Place)
 	case pinned && len(at.tried) > 0:
 		at.found, at.usePin = true, true
-		s.again, s.searching, err = true, nil, errors.New("the login needs a connection with the pinned host key")
+		s.again, s.searching, err = true, nil, errors.New("fleet must reconnect and verify the pinned host key before it logs in")
 	default:
 		at.found, s.searching = true, nil
 	}

@@ -83,7 +83,7 @@ func ParseDestination(s string) (Destination, error) {
 	case strings.ContainsAny(host, "`\"'$\\;&<>|(){}[]"):
 		return bad("it has characters that are special in a shell")
 	case strings.ContainsAny(d.User, "`\"';&<>|(){}") || strings.HasSuffix(d.User, `\`) || strings.Contains(d.User, " -"):
-		return bad("the user has characters that are special in a shell")
+		return bad("the user name has characters that are special in a shell")
 	}
 	return d, nil
 }
