@@ -52,7 +52,7 @@ func startServer(t *testing.T) *Server {
 // request. The plane closes these connections and still serves others.
 func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	s := startServer(t)
-	at := s.listeners[len(s.listeners)-1].Addr().String() // the metrics port is opened last
+	at := s.listeners[0].Addr().String() // the metrics port is opened first
 	open := func() net.Conn {
 		c, err := net.Dial("tcp", at)
 		if err != nil {
