@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// ErrChanged is the error of Share for a record that another replica has changed.
+// ErrChanged is returned by Share if another replica has changed the record.
 var ErrChanged = errors.New("another replica has changed the record")
 
 // Record is a value that the replicas of a plane share. The store does not interpret the value.
@@ -14,17 +14,16 @@ type Record struct {
 	Name     string
 	Revision int64 // grows with each write; 0 if the record does not exist
 	Value    []byte
-	Expires  time.Time // from when SweepShared removes the record; zero means never
+	Expires  time.Time // SweepShared removes the record after this time; zero means it never expires
 }
 
-// Replicas is the part of a store through which the replicas of a plane work together. Records
-// belong to the running replicas, so backups do not contain them. A store that only one process can
-// open keeps them in memory.
+// Replicas is the part of a store through which the replicas of a plane work together. Its records hold only
+// runtime state, so backups do not contain them. A store that only one process can open keeps them in memory.
 type Replicas interface {
-	// Ping returns an error if the store can record no checks, because its database is gone or
-	// read-only.
+	// Ping returns an error if the store cannot record checks because its database is unreachable or read-only.
 	Ping(ctx context.Context) error
-	// Shared returns the records whose names start with prefix, in any order and without Expires.
+	// Shared returns the records whose names start with prefix, in no particular order. It does not set their
+	// Expires field.
 	Shared(ctx context.Context, prefix string) ([]Record, error)
 	// Share writes a record if its stored revision is r.Revision. Otherwise, it returns ErrChanged.
 	Share(ctx context.Context, r Record) error
@@ -34,7 +33,8 @@ type Replicas interface {
 
 type urgent struct{}
 
-// Urgent marks the few small calls without which a replica cannot answer checks. They do not wait behind lists.
+// Urgent returns a context whose store calls do not wait for slow list queries. Use it only for the few small
+// calls that a replica needs in order to answer checks.
 func Urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgent{}, true) }
 
 // IsUrgent reports whether Urgent has marked the context.

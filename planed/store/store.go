@@ -4,7 +4,8 @@
 // what a change means. A store reads a row, lets those packages decide and writes the result, together with the
 // audit entries, in one transaction.
 //
-// Where a method says "without reading the disk", a store that replicas share can query its database.
+// Some methods are documented to work "without reading the disk". A store that replicas share may still query
+// its database in those methods.
 //
 // Every implementation must pass the suite in storetest.
 //

@@ -15,7 +15,7 @@ const auditSpan = 1024
 // original times.
 //
 // For each span, auditTimes keeps an upper bound on the times of its entries. Open notes every entry while it
-// surveys the file, and the writer notes each new entry before the commit. A failed commit can leave a bound
+// validates the file, and the writer notes each new entry before the commit. A failed commit can leave a bound
 // too high, which only makes a search read that span needlessly.
 type auditTimes struct {
 	mu     sync.Mutex
@@ -33,8 +33,8 @@ func (a *auditTimes) note(seq uint64, at time.Time) {
 	}
 }
 
-// noteRecord takes each record of a survey. It parses only the start of an audit entry. This is safe
-// because the entry's hash depends on the field order, so that order never changes.
+// noteRecord is called for each record while Open validates the file. It parses only the start of an audit
+// entry. This is safe because the entry's hash depends on the field order, so that order never changes.
 func (a *auditTimes) noteRecord(bucket string, value []byte) {
 	if bucket != string(bucketAudit) {
 		return

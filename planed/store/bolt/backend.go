@@ -26,7 +26,7 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 }
 
 func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
-	nobody := new(ledger.Hot) // for a known machine too, so that both take the same time (R24)
+	nobody := new(ledger.Hot) // always allocated, so that known and unknown machines take the same time (R24)
 	sh, h := b.hot(id)
 	defer sh.mu.Unlock()
 	if h == nil {
@@ -39,7 +39,7 @@ func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledge
 
 func (s *Store) reader(t *bbolt.Tx) ledger.Reader { return &tx{Tx: t, s: s} }
 
-// withTables adds the buckets that hold the tables of the ledger.
+// withTables appends the names of the ledger's tables to a list of bucket names.
 func withTables(names ...[]byte) [][]byte {
 	for _, table := range ledger.Tables {
 		names = append(names, []byte(table))
@@ -74,7 +74,7 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 	return nil
 }
 
-// clear deletes all records of a bucket, and returns their number.
+// clear deletes all records of a bucket, and returns how many it deleted.
 func (t *tx) clear(bucket []byte) int {
 	var keys [][]byte // the bucket must not change while it is read
 	c := t.Bucket(bucket).Cursor()

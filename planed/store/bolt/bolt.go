@@ -67,7 +67,8 @@ type Options struct {
 	Now           func() time.Time // nil means time.Now; several goroutines call it
 	// Backup lets Open accept a backup file. A restore sets this option.
 	Backup bool
-	// Fenced lets Open accept a fenced file. A move between stores sets this option.
+	// Fenced lets Open accept a file that it would otherwise refuse with ErrFenced. A move between stores sets
+	// this option.
 	Fenced bool
 	// Unloaded skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// ErrInUse is the error for a file that another process has open. The path follows its text.
+// ErrInUse is the error for a file that another process has open. Callers append the path to the message.
 var ErrInUse = errors.New("another process uses")
 
 // openFile opens the file with bbolt and explains its errors.
@@ -37,7 +37,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	return nil, &store.DamagedError{Path: path, Problem: fmt.Sprintf("its header is unreadable (%s)", err)}
 }
 
-// closedFile surveys a file that no process has open for writing. It reports damage as a *store.DamagedError.
+// closedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
 func (s *survey) closedFile(path string) error {
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would turn the file into a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
@@ -50,7 +50,7 @@ func (s *survey) closedFile(path string) error {
 	return s.fileOf(db)
 }
 
-// fileOf surveys the file of an open database. It reports damage as a *store.DamagedError.
+// fileOf validates the file of an open database. It reports damage as a *store.DamagedError.
 func (s *survey) fileOf(db *bbolt.DB) error {
 	f, err := os.Open(db.Path())
 	if err != nil {

@@ -12,34 +12,36 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// loader puts the machines into memory during the survey, so that a start reads the file only once.
-// Several goroutines decode the rows. The result is valid only if the survey finds no damage, and if no
-// other process writes the file before the store has its exclusive lock.
+// loader loads the machines into memory while the file is being validated (see the survey type), so that the
+// file is read only once at startup. Several goroutines decode the rows. The result is valid only if the file is
+// undamaged and no other process writes to it before the store takes its exclusive lock.
 type loader struct {
 	store  *Store
-	commit uint64 // survey.commit, or 0 for a new file
+	commit uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
-	// Until finish runs, pages holds the time of issue of each credential that was used.
+	// pages initially holds the issue time of each credential that has been used. The finish method replaces
+	// these values with the times of the last checks.
 	pages []*page
 	used  slotSet
-	err   error // of a row that cannot be decoded
+	err   error // the first error from decoding a row
 }
 
-// rowBatch holds copies of records, because a survey reuses its buffers.
+// rowBatch holds copies of records, because the buffers passed to survey.record are reused.
 type rowBatch struct {
 	ids  []string
-	ends []int // of each record in data
+	ends []int // the offset in "data" at which each record ends
 	data []byte
 }
 
 const (
 	rowBatchBytes = 64 << 10
-	// maxSlot keeps a damaged row from using up the memory. No host can serve this many machines from one file.
+	// maxSlot limits slot numbers, so that a damaged row cannot exhaust memory. No host can serve this many
+	// machines from one file.
 	maxSlot = 1 << 27
 )
 
-// read surveys the file and loads its machines.
+// read validates the file and loads its machines.
 func (l *loader) read() (err error) {
 	s, workers := l.store, min(runtime.GOMAXPROCS(0), 4)
 	full, empty := make(chan *rowBatch, 4*workers), make(chan *rowBatch, 4*workers)
@@ -108,7 +110,7 @@ func (l *loader) decode(b *rowBatch) {
 	}
 }
 
-// unchanged returns an error if the file was written after the survey.
+// unchanged returns an error if the file has been modified since it was validated.
 func (l *loader) unchanged(t *bbolt.Tx) error {
 	if l.commit != 0 && l.commit != uint64(t.ID()) {
 		return fmt.Errorf("cannot open the store: another process uses %s", l.store.path)

@@ -36,7 +36,7 @@ func (s *Store) checkInMemory(c *store.Check) (store.Checked, bool, error) {
 	return out, done, err
 }
 
-// note records the trace of a request.
+// note records a request's check time and its uses of retiring material.
 func (s *Store) note(index uint32, trace ledger.Trace, at time.Time) {
 	if trace.Heard {
 		s.heard(index, at)

@@ -41,8 +41,9 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 // maxProblems is how many problems Verify describes. Further problems are only counted.
 const maxProblems = 100
 
-// Verify reads the whole file. The page survey must not run while the file changes, so the writer runs it. This
-// blocks other changes, for several seconds if there are 100,000 machines. Plain checks do not wait.
+// Verify reads the whole file. The file must not change while its pages are validated, so that step runs in the
+// writer. This blocks other changes, for several seconds if there are 100,000 machines. Plain checks do not
+// wait.
 func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	var problems []string
 	more := 0
@@ -70,7 +71,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	}
 	if s.db.IsReadOnly() {
 		surveyPages(nil)
-	} else if err := s.submit(ctx, surveyPages); err != nil { // the file must not change during the survey
+	} else if err := s.submit(ctx, surveyPages); err != nil { // the file must not change during validation
 		return nil, err
 	}
 	if unreadable != nil {

@@ -18,8 +18,8 @@ import (
 // entries in groups, oldest first, so that no transaction needs much memory. A crash partway through leaves a
 // valid log, and the next removal deletes the leftover entries.
 //
-// An older planed does not know that entries can be removed, and would report the log as damaged. The file
-// therefore is marked as formatPruned, which an older planed refuses to open.
+// An older planed does not know that entries can be removed, and would report the log as damaged. The file is
+// therefore marked as formatPruned, which an older planed refuses to open.
 
 // pruneGroup is how many entries one transaction removes.
 const pruneGroup = 2000

@@ -26,7 +26,7 @@ const (
 	maxDepth     = 64 // far more than a real tree has
 )
 
-// survey reads the pages of a bbolt file without trusting them.
+// A survey validates the structure of a bbolt file by reading its pages directly.
 //
 // bbolt maps its file into memory and trusts every page number and offset in it. A short file ends
 // the process with SIGBUS, a bad page with a panic, and a cycle of pages with a stack overflow, which
@@ -41,10 +41,10 @@ const (
 type survey struct {
 	file           io.ReaderAt
 	size, pageSize uint64 // in bytes
-	// The survey calls record for each readable value, and gap for each unreadable part. Either can be nil.
+	// The "record" callback runs for each readable value, and "gap" for each unreadable part. Either can be nil.
 	record func(bucket string, key, value []byte)
 	gap    func(bucket string)
-	// With inFileOrder, the records do not come in the order of their keys. This is much faster on a
+	// If inFileOrder is set, records are visited by file offset rather than by key. This is much faster on a
 	// cold disk, and needs about 100 bytes of memory for each page.
 	inFileOrder bool
 	later       []*postponed
@@ -52,18 +52,18 @@ type survey struct {
 	problem    string           // the first problem found, or ""
 	commit     uint64           // the number of the last transaction in the file
 	lostHeader bool             // one of the two meta pages is unreadable, possibly the newer one
-	taken      []bool           // by page number
+	taken      []bool           // whether each page is accounted for, indexed by page number
 	buffers    [maxDepth][]byte // one for each level of the tree
 }
 
-// subtree is the state of a survey in one bucket.
+// subtree tracks the progress of validating one bucket.
 type subtree struct {
 	name  string // "" for the list of buckets
 	last  []byte // the most recent leaf key
 	floor []byte // the most recent branch key, a lower bound for the keys that follow
 
 	leafDepth int        // the depth of the first leaf, or 0 before it is read
-	open      *postponed // the postponed leaf whose ceiling is the next branch key
+	open      *postponed // the latest postponed leaf; the next branch key becomes its upper bound
 }
 
 func (s *survey) found(format string, args ...any) {

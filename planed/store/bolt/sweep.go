@@ -8,16 +8,16 @@ import (
 	"slices"
 )
 
-// postponed is a leaf that a survey reads later. The leaves of a tree are spread over the whole file, so
-// reading them in the order of their keys costs one disk seek for each.
+// postponed describes a leaf page that survey.sweep will read later. The leaves of a tree are spread over the
+// whole file, so reading them in key order would cost one disk seek per leaf.
 type postponed struct {
 	id             uint64
 	bucket         *subtree
 	floor, ceiling []byte // the keys must be in [floor, ceiling); the last leaf has no ceiling
 }
 
-// postpone is called for each child of a branch, with the child's key in t.floor. It reports whether
-// sweep will read the child.
+// postpone is called for each child of a branch, with the child's key in t.floor. It reports whether it has
+// queued the child for survey.sweep.
 func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 	if !s.inFileOrder || t.name == "" {
 		return false
@@ -35,7 +35,7 @@ func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 	return true
 }
 
-// sweep reads the postponed leaves in the order of the file.
+// sweep reads the postponed leaves in order of their file offsets.
 func (s *survey) sweep() {
 	slices.SortFunc(s.later, func(a, b *postponed) int { return cmp.Compare(a.id, b.id) })
 	s.inFileOrder, s.file = false, &readAhead{file: s.file}
@@ -60,7 +60,7 @@ func (r *readAhead) ReadAt(b []byte, at int64) (int, error) {
 	if end := at + int64(len(b)); at < r.from || end > r.to {
 		n, _ := r.file.ReadAt(r.buffer[:], at)
 		if r.from, r.to = at, at+int64(n); end > r.to {
-			return r.file.ReadAt(b, at) // an error counts only if it concerns the requested bytes
+			return r.file.ReadAt(b, at) // retry without read-ahead, in case the error was in other bytes
 		}
 	}
 	return copy(b, r.buffer[at-r.from:]), nil

@@ -16,13 +16,13 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// The type uses tracks which clients still present the retiring version of one kind of material. Counting
-// only updates a page in memory. The pages are created on demand and flushed every few seconds.
+// The "uses" type tracks which clients still present the retiring version of one kind of material. Counting only
+// updates a page in memory. The pages are created on demand and flushed every few seconds.
 type uses struct {
 	// prefix is the prefix of the keys in the bucket. It is empty for the gate token, whose keys predate the
 	// other materials.
 	prefix string
-	mu     sync.Mutex // guards page creation, callers and dirty
+	mu     sync.Mutex // guards page creation and the fields "callers" and "dirty"
 	pages  atomic.Pointer[[]*usePage]
 	// callers holds the uses by unidentified callers, keyed by API path.
 	callers map[string]rotation.Caller

@@ -35,7 +35,7 @@ type op struct {
 type tx struct {
 	*bbolt.Tx
 	s     *Store
-	slot  uint32   // index of the row that Machine read last
+	slot  uint32   // index of the row that tx.Machine returned most recently
 	wrote bool     // whether the current operation has written
 	err   error    // the current operation's first write error
 	after []func() // functions that update the copy in memory after the commit

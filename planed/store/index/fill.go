@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Fill calls putAll, which must put each machine into the empty index once, and must not search. Fill
+// Fill populates an empty index. The putAll function must call Put once per machine, and must not search. Fill
 // sorts the entries afterwards, which is several times as fast as keeping them sorted.
 func (x *Index) Fill(putAll func()) {
 	x.filling = true
 	putAll()
 	x.filling = false
 	type position struct {
-		start [16]byte // of the name; it decides most comparisons without a cache miss
+		start [16]byte // the name's first bytes, which decide most comparisons without a cache miss
 		n, i  int32
 	}
 	unsorted := x.blocks

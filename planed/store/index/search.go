@@ -120,7 +120,7 @@ func (s *search) block(b *block, i int) bool {
 			candidates = append(candidates, i)
 		}
 	}
-	// The times are scattered in memory. In a loop of its own, the processor fetches many at once.
+	// The times are scattered in memory. Reading them in a separate loop lets the processor fetch many at once.
 	var last [maxBlock]int64
 	for n, i := range candidates {
 		last[n] = s.LastCheck(b.entries[i].slot)

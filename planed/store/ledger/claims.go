@@ -111,9 +111,9 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	return "", nil
 }
 
-// doPaid is like doMachine. If run sets t.refund, the machine gets back the credit that it paid. Requests that
-// change an order's state need no rate limit: each order changes state only a few times, and the submitters'
-// quotas limit the number of orders.
+// doPaid is like doMachine. If run sets t.refund, the machine gets back the rate-limit credit that it paid.
+// Requests that change an order's state need no rate limit: each order changes state only a few times, and the
+// submitters' quotas limit the number of orders.
 func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, run func(*tx) (T, error)) (T, error) {
 	var refund bool
 	out, err := doMachine(ctx, s, func(t *tx) (T, error) {

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// Tables that only a Dump names. Each store keeps their records in its own way.
+// These tables exist only in a Dump. Each store keeps the same data in its own layout.
 const (
 	Facts    Table = "meta"      // see DumpFacts
 	Audit    Table = "audit"     // number → audit entry
@@ -17,7 +17,7 @@ const (
 	Requests Table = "enrolment" // digest of the code → request for approval
 )
 
-// Keys of Facts. Every other key names a table, and its value is the counter of that table.
+// These are keys in the Facts table. Any other key there is a table name and holds that table's counter.
 const (
 	FactAlive  = "alive"        // when the plane was last known to be running, in microseconds since 1970, or 0
 	FactPruned = "audit_pruned" // the last removed audit entry, as wire.AuditHead; missing if there is none
@@ -30,9 +30,9 @@ type Item struct {
 	Heard      int64 // for a machine: its last check in microseconds since 1970, or 0
 }
 
-// Dump calls f for all records of one consistent state of a store: Facts, Audit, Machines, Requests and then
-// Tables, each in the order of its keys. Two stores with the same content have the same dump. The uses of
-// retiring material are left out, because a plane waits for new uses after every outage.
+// Dump calls f for every record in a consistent snapshot of a store. It visits Facts, Audit, Machines, Requests
+// and then the tables listed in Tables, each in key order. Two stores with the same content have the same dump.
+// The uses of retiring material are left out, because a plane waits for new uses after every outage.
 type Dump func(ctx context.Context, f func(Item) error) error
 
 // DumpFacts writes the first part of a Dump.
@@ -53,7 +53,7 @@ func DumpFacts(t Tx, alive uint64, f func(Item) error) error {
 	return nil
 }
 
-// InGroups passes the items to f in groups that suit one transaction.
+// InGroups passes the items to f in groups that are small enough for one transaction.
 func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
 	const maxItems, maxBytes = 10000, 8 << 20
 	var group []Item
@@ -73,7 +73,7 @@ func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
 	return f(group)
 }
 
-// DecodeOpen reads a record of OpenOrders.
+// DecodeOpen decodes a record from the OpenOrders table.
 func DecodeOpen(key, value []byte) (machine string, e order.Entry, err error) {
 	n := len(key) - 8
 	if n < 0 {

@@ -139,8 +139,8 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 	return out.Decided, err
 }
 
-// Collect returns an approval once, and otherwise ErrNotFound. A store calls it for a poll whose request does
-// not wait any more.
+// Collect returns an approval and deletes it. If there is none, it returns ErrNotFound. A store calls Collect
+// when a machine polls for a request that is no longer pending.
 func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
 	approval := func(t Reader) (store.Polled, error) {
 		r, ok, err := get[enrolledRecord](t, Approvals, poll.Hex())
@@ -149,7 +149,7 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 		}
 		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner}, nil
 	}
-	// Read first, so that strangers do not keep the writer busy.
+	// Read first, so that unauthenticated callers cannot keep the writer busy.
 	if out, err := view(ctx, s, approval); err != nil {
 		return out, err
 	}

@@ -37,8 +37,9 @@ func (s *Ledger) inGroups(ctx context.Context, remove func(*tx) (int, error)) {
 	}
 }
 
-// Pruning returns the event that records a removal of audit entries, or store.ErrAuditCopy. first is the number
-// of the oldest entry in the store. through is the record of entry p.Through.Seq, or nil.
+// Pruning returns the event that records a removal of audit entries, or store.ErrAuditCopy. The argument "first"
+// is the number of the oldest entry in the store, and "through" is the encoded entry p.Through.Seq, or nil if
+// that entry is missing.
 func Pruning(p store.AuditPrune, first uint64, through []byte) (audit.Event, error) {
 	if e, err := DecodeEntry(through); err != nil || e.Hash != p.Through.Hash || p.From > first {
 		return audit.Event{}, store.ErrAuditCopy

@@ -15,7 +15,7 @@ type Hot struct {
 	Credential identity.Row
 	body       [16]byte
 	instance   [32]byte // instance ID of the agentd run, padded with zeros
-	logs       int64    // time of the open request in Unix milliseconds, or 0; likewise rotate and probe
+	logs       int64    // when logs were requested, in Unix milliseconds, or 0; likewise for the next two fields
 	Rotate     int64
 	probe      int64
 	Staged     int64 // when the next generation was staged, or 0
@@ -35,7 +35,7 @@ type Hot struct {
 	Orders     Queued
 }
 
-// Warm copies the values of a row that was committed.
+// Warm updates h from a committed row.
 func (h *Hot) Warm(r *machine.Row) {
 	h.Credential = r.Credential
 	h.body = r.Told.Digest
@@ -55,7 +55,7 @@ func (h *Hot) Warm(r *machine.Row) {
 	}
 }
 
-// Recall sets the fields of a row that are not in its record.
+// Recall fills in the fields of r that are kept in h rather than in the stored record.
 func (h *Hot) Recall(r *machine.Row) {
 	r.Waiting, r.Claimed = int(h.Orders.Waiting), int(h.Orders.Claimed)
 	if h.behind != 0 {
@@ -66,10 +66,10 @@ func (h *Hot) Recall(r *machine.Row) {
 	}
 }
 
-// Kinds are the kinds of material whose uses are counted. Their order is a stored format.
+// Kinds are the kinds of material whose uses are counted. Their order is part of the storage format.
 var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
-// Trace is what a store must record about a request, with the time of the request. A crash may lose it.
+// Trace describes what a store must record about a request, besides its time. A crash may lose this data.
 type Trace struct {
 	Heard bool    // the request counts as the machine's last check
 	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
@@ -82,7 +82,7 @@ func (t *Trace) hear(held machine.Held, c *machine.Check) {
 	t.Used[2] = c.Wanted.Trust != 0 && held.Trust != c.Wanted.Trust && held.Trust >= c.Spared.Trust
 }
 
-// Check answers the checks that change no row: plain checks and refused ones. For any other check, done is
+// Check answers the checks that change no row: plain checks and refused ones. For any other check, "done" is
 // false, and the caller must pass c to Ledger.CheckRow.
 func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, err error) {
 	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,

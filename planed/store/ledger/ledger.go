@@ -1,10 +1,10 @@
 // Package ledger holds the transactions and the record formats that all stores share. Each rule about
 // credentials, persons, sessions, approvals, orders and logs is therefore written once, and moving a plane to
-// another store copies records.
+// another store only requires copying records.
 //
-// A store provides a Backend and embeds a Ledger. The rules hold if the backend runs updates as if one followed
-// the other. An operation decides before it writes, so a refusal has written nothing. An operation has no
-// effect outside its transaction, so a backend can run it again.
+// A store provides a Backend and embeds a Ledger. The rules hold if the backend runs updates as if they were
+// serialized. An operation validates before it writes, so a refused operation changes nothing. An operation has
+// no effect outside its transaction, so a backend can run it again.
 //
 // The package must not know files or SQL.
 package ledger
@@ -26,23 +26,23 @@ import (
 // Backend is what a Ledger needs from a store. If a read or write fails, the backend returns that failure and
 // ignores the result of f. A record that could not be read is therefore never taken for a missing one.
 type Backend interface {
-	// View calls f at most once, with a consistent state.
+	// View calls f at most once, with a consistent snapshot.
 	View(ctx context.Context, f func(Reader) error) error
 	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
 	// still run after Update has returned an error.
 	Update(ctx context.Context, f func(Tx) error) error
 	// UpdateMachine is like Update, for an operation that usually writes at most the row of one machine.
 	UpdateMachine(ctx context.Context, f func(Tx) error) error
-	// Visit lets f read and change the Hot of a machine, and records the trace. An unknown machine has the zero
-	// Hot. f can run several times, but not after Visit has returned.
+	// Visit lets f read and change a machine's Hot value, and records the Trace that f returns. For an unknown
+	// machine, f gets the zero value. f can run several times, but not after Visit has returned.
 	Visit(ctx context.Context, id string, at time.Time, f func(*Hot) Trace) error
 	Epoch() machine.Epoch
 }
 
 // Range selects records for Reader.Scan. The zero value selects all, in ascending order of their keys.
 type Range struct {
-	Prefix []byte // the start of the keys
-	Before []byte // only lower keys, in descending order; not with Prefix
+	Prefix []byte // selects the keys with this prefix
+	Before []byte // selects the keys below this one, in descending order; cannot be combined with Prefix
 	Hint   []byte // the store may skip values that do not contain this text
 }
 
@@ -50,7 +50,7 @@ type Range struct {
 type Reader interface {
 	// Get returns nil if there is no such record.
 	Get(table Table, key []byte) []byte
-	// Scan calls f until f returns an error. f must not change the table.
+	// Scan calls f for each record in the range, until f returns an error. f must not change the table.
 	Scan(table Table, r Range, f func(key, value []byte) error) error
 	// Machine returns a row or a tombstone, or else store.ErrNotFound.
 	Machine(id string) (*machine.Row, error)
@@ -63,7 +63,7 @@ type Tx interface {
 	Reader
 	Put(table Table, key, value []byte) error
 	Delete(table Table, key []byte) error
-	// Counter returns the number that belongs to a table. It starts at 0.
+	// Counter returns the table's counter, which starts at 0.
 	Counter(table Table) uint64
 	SetCounter(table Table, n uint64)
 	// Append adds entries to the audit log.
@@ -71,7 +71,8 @@ type Tx interface {
 
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
-	// PutMachine, Late and Note apply to the machine that Machine returned last. For Late, see machine.Sequence.
+	// PutMachine, Late and Note must be called for the row that Reader.Machine returned most recently. Late
+	// reports whether a check arrived out of order (see machine.Sequence).
 	PutMachine(r *machine.Row)
 	Late(id string, mark wire.CheckHeader) bool
 	Note(id string, trace Trace, at time.Time)
@@ -79,7 +80,7 @@ type Tx interface {
 	CountDeletion()
 	// Owns reports whether a person owns a machine that is not deleted.
 	Owns(person string) (bool, error)
-	// ResetUses forgets the uses of a kind of material.
+	// ResetUses resets the use counts for one kind of material.
 	ResetUses(kind string) error
 
 	// Requeue sets Hot.Orders.
@@ -101,7 +102,7 @@ type Tx interface {
 type Ledger struct {
 	backend Backend
 	mu      sync.Mutex
-	used    map[string]time.Time // the latest uses of tokens, until they are flushed
+	used    map[string]time.Time // when each token was last used; FlushTokens writes and removes the entries
 }
 
 // New returns the ledger of a store.
@@ -144,7 +145,8 @@ func view[T any](ctx context.Context, s *Ledger, run func(Reader) (T, error)) (T
 	return Result(ctx, s.backend.View, run)
 }
 
-// Result passes an operation to a function such as Backend.Update, and returns the result of its last run.
+// Result runs an operation through a function such as Backend.Update, and returns the operation's result. If the
+// operation is retried, the result comes from the last attempt.
 func Result[X, T any](ctx context.Context, in func(context.Context, func(X) error) error, run func(X) (T, error)) (T, error) {
 	var out, none T
 	err := in(ctx, func(t X) (err error) {

@@ -255,7 +255,8 @@ func (s *Ledger) Invite(ctx context.Context, i store.Invitation) error {
 	})
 }
 
-// surplus returns the oldest matching sessions of a person that must end, so that a new one fits the limit.
+// surplus returns the sessions that must end to make room for a new one. It picks the person's oldest sessions
+// that match the predicate.
 func (t *tx) surplus(person string, limit int, is func(sessionRecord) bool) ([]string, error) {
 	created := map[string]time.Time{}
 	err := eachWith(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {

@@ -16,7 +16,7 @@ import (
 )
 
 // CheckRow applies a check that Hot.Check could not answer. It verifies the credential again, against the row
-// (R25). screened is the result of Hot.Check.
+// (R25). The argument "screened" is the result of Hot.Check.
 func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Checked) (store.Checked, error) {
 	body, err := c.Body()
 	if err != nil {
@@ -56,7 +56,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 	return did, nil
 }
 
-// screen judges a credential without a transaction, because anybody can send a wrong one. If the credential is
+// screen verifies a credential without a transaction, because anybody can send a wrong one. If the credential is
 // accepted, screen calls charge and returns its error.
 func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*identity.Row) identity.Standing,
 	charge func(*Hot, identity.Standing) error) (standing identity.Standing, err error) {

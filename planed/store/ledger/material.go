@@ -174,8 +174,9 @@ func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.
 	return standing, done || !accepted(standing), err
 }
 
-// Count adds machines to a tally. moved says whether they have the target version. left is called only if they
-// could delay the rotation.
+// Count adds machines to a tally. The argument "moved" says whether they have the target version. The function
+// "left" reports whether they are excluded from the rotation; it is called only if they could delay the
+// rotation.
 func Count(n *rotation.Tally, machines int, moved bool, u machine.Uses, left func() bool) {
 	n.All += machines
 	n.Uses += u.Count

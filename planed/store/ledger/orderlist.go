@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// orderScan is how many orders Orders reads in one transaction. An open read transaction prevents
-// the file from reusing pages.
+// orderScan is how many orders Orders reads in one transaction. An open read transaction prevents a bbolt file
+// from reusing pages.
 const orderScan = 4096
 
 // Orders implements store.Orders.
@@ -94,8 +94,8 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 	return all, next, nil
 }
 
-// olderOrders calls f for the records of a machine's orders that have a lower number than before, newest first. An
-// empty machine and the number 0 select all.
+// olderOrders calls f for each of a machine's orders whose number is less than "before", newest first. An empty
+// machine ID selects all machines. If "before" is 0, there is no upper bound.
 func olderOrders(t Reader, machine string, before uint64, f func(key, value []byte) error) error {
 	end := SeqKey(cmp.Or(before, math.MaxUint64))
 	if machine == "" {
@@ -127,7 +127,7 @@ func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
 // waitingOfLocked selects the waiting orders whose submitter is locked.
 func waitingOfLocked(t Reader) func(order.Entry) bool {
 	locked := map[string]bool{}
-	each(t, Persons, func(name string, r personRecord) error { // an unreadable person keeps the orders
+	each(t, Persons, func(name string, r personRecord) error { // if a record is unreadable, that person's orders stay
 		locked[name] = r.locked()
 		return nil
 	})
@@ -135,7 +135,7 @@ func waitingOfLocked(t Reader) func(order.Entry) bool {
 }
 
 // VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
-// the backup. It returns their number.
+// the backup. It returns how many it ended.
 func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
 	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
 		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })

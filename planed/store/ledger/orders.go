@@ -22,7 +22,7 @@ type Queued struct {
 	Announce         bool // tell the machine at its next check that an order is waiting
 }
 
-// QueuedOf sums up the queue of a machine.
+// QueuedOf summarizes a machine's queue.
 func QueuedOf(queue []order.Entry) (q Queued) {
 	for _, e := range queue {
 		if e.Claimed {
@@ -263,8 +263,9 @@ func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
 // perGroup is about how many orders or logs one transaction ends or removes.
 const perGroup = 200
 
-// endMany is like endOpen for all machines. It searches outside the writer and uses several transactions, so that
-// other changes do not have to wait long. selects returns the predicate for one transaction.
+// endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small
+// transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
+// predicate.
 func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
 	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, "", selects(t)) })
 	for group := range slices.Chunk(machines, perGroup) {
@@ -276,7 +277,7 @@ func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.En
 	return total, err
 }
 
-// fixed passes a predicate that reads nothing to endMany.
+// fixed adapts a predicate for endMany. Use it if the predicate does not depend on the store.
 func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
 	return func(Reader) func(order.Entry) bool { return is }
 }

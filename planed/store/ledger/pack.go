@@ -8,11 +8,12 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// A store with several replicas keeps a Hot in two binary values. The summary is derived from the row and
-// changes with it. The pulse changes with every request. New fields go at the end, where an older planed ignores
-// them. A value that an older planed wrote lacks them, and they read as zero.
+// A store that replicas share encodes each Hot value as two byte strings. The "summary" is derived from the
+// machine's row and changes only when the row does. The "pulse" holds the fields that any request can change.
+// Add new fields at the end, where an older planed ignores them. Fields that are missing from an older encoding
+// decode as zero.
 
-// The lengths of the first format. A shorter value is damaged.
+// These are the lengths in bytes in the first version of the encoding. A shorter value is damaged.
 const minSummary, minPulse = 346, 106
 
 func (h *Hot) summaryFields() [25]any {
@@ -27,19 +28,19 @@ func (h *Hot) pulseFields() [15]any {
 	return [...]any{&h.behind, &h.barred, h.meter.Field(), h.uploads.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
-// Summary returns the values that Warm sets.
+// Summary encodes the fields that Warm sets.
 func (h *Hot) Summary() []byte {
 	fields := h.summaryFields()
 	return pack(make([]byte, 0, 352), fields[:])
 }
 
-// Pulse returns the values that requests change. Its length is constant.
+// Pulse encodes the fields that requests change. The result has a fixed length.
 func (h *Hot) Pulse() []byte {
 	fields := h.pulseFields()
 	return pack(make([]byte, 0, 112), fields[:])
 }
 
-// Unpack reads a summary and a pulse.
+// Unpack decodes the results of Summary and Pulse into h.
 func (h *Hot) Unpack(summary, pulse []byte) error {
 	s, p := h.summaryFields(), h.pulseFields()
 	if len(summary) < minSummary || len(pulse) < minPulse {

@@ -63,7 +63,8 @@ type credential struct {
 	CertifiedTo time.Time `json:"certified_to,omitzero"`
 }
 
-// EncodeMachine returns the record of a row. index is the slot of the machine in a bbolt store, and otherwise 0.
+// EncodeMachine encodes a row for storage. A bbolt store passes the machine's slot as the index; other stores
+// pass 0.
 func EncodeMachine(r *machine.Row, index uint32) []byte {
 	k := &r.Credential.Keys
 	rec := record{
@@ -135,7 +136,7 @@ func mustJSON(v any) []byte {
 	return b
 }
 
-// DecodeEntry reads the record of an audit entry.
+// DecodeEntry decodes a stored audit entry.
 func DecodeEntry(b []byte) (wire.AuditEntry, error) {
 	var e wire.AuditEntry
 	if err := quickjson.Decode(b, &e); err != nil {
@@ -144,5 +145,5 @@ func DecodeEntry(b []byte) (wire.AuditEntry, error) {
 	return e, nil
 }
 
-// EncodeEntry returns the record of an audit entry.
+// EncodeEntry encodes an audit entry for storage.
 func EncodeEntry(e wire.AuditEntry) []byte { return mustJSON(e) }

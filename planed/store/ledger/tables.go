@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// Table is the name of a set of records. The names and the records are a stored format.
+// Table is the name of a set of records. The names and the records are part of the storage format.
 type Table string
 
 // The tables, with their keys and values.

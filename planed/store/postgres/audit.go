@@ -22,7 +22,7 @@ func (t *tx) Append(events ...audit.Event) error {
 	return t.err
 }
 
-// nextEntry makes an entry the head of the log, and returns its row of auditTable.
+// nextEntry makes an entry the head of the log, and returns the values to insert into auditTable.
 func (t *tx) nextEntry(e wire.AuditEntry, record []byte) args {
 	t.plane.head = audit.Head(e)
 	t.plane.auditBytes += int64(len(record))
@@ -48,7 +48,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	}
 	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
 	m := scanning
-	if f.Limit > 0 && f.Since.IsZero() { // the audit sink does not wait behind long lists
+	if f.Limit > 0 && f.Since.IsZero() { // the audit sink must not wait for slow list queries
 		m = viewing
 	}
 	err := s.run(ctx, m, func(t *tx) error {

@@ -20,15 +20,15 @@ import (
 // backend implements ledger.Backend.
 type backend struct{ *Store }
 
-// changes is the state of the ledger's operations in a tx.
+// changes tracks what the ledger's operations have done in a transaction.
 type changes struct {
 	wrote bool          // the current operation has written
-	last  storedMachine // what Machine read last
-	put   *machine.Row  // the row to write, in a tx without the lock
+	last  storedMachine // set by the latest call to tx.Machine
+	put   *machine.Row  // the pending write, if the transaction does not hold the ledger lock
 	notes []note
 }
 
-// note is a call of ledger.Tx.Note.
+// note holds the arguments of a call to ledger.Tx.Note.
 type note struct {
 	id    string
 	trace ledger.Trace
@@ -54,7 +54,7 @@ func (s *Store) update(ctx context.Context, f func(*tx) error) error {
 	return s.updates.do(ctx, f)
 }
 
-// UpdateMachine first tries f without the lock of the ledger.
+// UpdateMachine first tries f without the ledger lock.
 func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
 	err := b.run(ctx, mode{machine: true}, func(t *tx) error {
 		if f(t) != nil { // the reads had no common snapshot, so a refusal may be wrong
@@ -107,7 +107,7 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 	return err
 }
 
-// locked is like run, for a mode that takes the lock of the ledger. f can change t.plane.
+// locked is like run, for a mode that takes the ledger lock. f can change t.plane.
 func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
 	return s.run(ctx, m, func(t *tx) error {
 		if t.send() != nil {
@@ -125,7 +125,7 @@ func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
 	})
 }
 
-// write queues a statement that needs the lock of the ledger.
+// write queues a statement that needs the ledger lock.
 func (t *tx) write(sql string, in ...any) error {
 	if t.wrote = true; !t.mode.lock {
 		t.err = cmp.Or(t.err, errNeedsLock)
@@ -136,7 +136,7 @@ func (t *tx) write(sql string, in ...any) error {
 	return t.exec(sql, in...)
 }
 
-// Note records only the uses, because Store.Check has written the time.
+// Note queues the uses of retiring material. Store.Check has already written the time of the check.
 func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
 	t.notes = append(t.notes, note{id, trace, at})
 }
@@ -162,8 +162,8 @@ func notNull(b []byte) []byte {
 	return b
 }
 
-// beyond returns a key above all keys that start with prefix. No key continues with the byte 0xff: keys are UTF-8
-// text or numbers far below 2^63.
+// beyond returns a key above all keys that start with prefix. The byte after a prefix is never 0xff, because
+// keys are UTF-8 text or numbers far below 2^63.
 func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 
 // Scan reads in pages, so that f can use the connection.

@@ -11,17 +11,18 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// The plane is up while any replica can record checks. Each such replica writes a heartbeat to the table epoch.
-// A gap between two heartbeats is an outage, and begins a new machine.Epoch (R19).
+// The plane is up while any replica can record checks. Each such replica writes a heartbeat to the "epoch"
+// table. A gap of more than outageAfter between two heartbeats is an outage, and begins a new machine.Epoch
+// (R19).
 //
-// The clock of the database measures only that gap, so it can show any time. If it jumps, the plane sees one
-// outage too many, which makes no machine absent. All other times come from the replicas.
+// The database clock is used only to measure that gap, so it need not be set correctly. If it jumps, the plane
+// records a false outage, which cannot make a machine look absent. All other times come from the replicas.
 const (
 	beatEvery   = 500 * time.Millisecond
 	outageAfter = 2 * time.Second
 )
 
-// status is what a replica last learned about the database. No refusal depends on it.
+// status is what a replica last learned about the database. It may be stale, so it is never used to deny access.
 type status struct {
 	sync.Mutex
 	epoch               epochRow
@@ -35,13 +36,14 @@ type status struct {
 	sized               time.Time // when stats.SizeBytes was read
 }
 
-// outcome is the result of the last piece of work of one kind.
+// outcome is the result of the latest heartbeat, visit or commit.
 type outcome struct {
 	err error
 	at  time.Time
 }
 
-// recent returns the error for a limited time, because no later work may come to replace it.
+// recent returns the error, or nil if it is more than a few seconds old. Otherwise, an idle replica would keep
+// reporting an old failure.
 func (o outcome) recent() error {
 	if time.Since(o.at) > answerFor+time.Second {
 		return nil
@@ -71,14 +73,14 @@ func (st *status) saw(p planeRow) {
 	st.plane = p
 }
 
-// epochRow is the row of the table epoch.
+// epochRow is the row of the "epoch" table.
 type epochRow struct{ beat, alive, opened, down int64 }
 
 // reopened returns the row after an outage that ends now.
 func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
 	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
-		// Not every machine had the time to return after the previous outage. That outage must not count as
-		// silence either.
+		// Some machines have not had time to send a check since the previous outage, so exclude that outage from
+		// their silence too.
 		e.down += max(0, up)
 	} else {
 		e.down = cmp.Or(e.alive, micros(now))
@@ -87,12 +89,12 @@ func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
 	return e
 }
 
-// jumped reports whether the clock of this replica was set since the last heartbeat.
+// jumped reports whether this replica's clock has jumped since the last heartbeat.
 func (st *status) jumped(now time.Time) bool {
 	return !st.clock.IsZero() && !machine.Epoch{}.After(st.clock, now).Opened.IsZero()
 }
 
-// readEpoch returns the row, and the time on the clock of the database.
+// readEpoch returns the row in the "epoch" table and the database's current time.
 func (t *tx) readEpoch() (e epochRow, clock int64) {
 	var now time.Time
 	t.query(`SELECT beat, alive, opened, down, clock_timestamp() FROM epoch`, nil, args{&e.beat, &e.alive, &e.opened, &e.down, &now}, nil)
@@ -141,14 +143,16 @@ func (s *Store) beat(ctx context.Context) error {
 	return err
 }
 
-// SetPolicy tells the store how long machines need to return after an outage. Until then, it assumes two minutes.
+// SetPolicy tells the store how long machines need to resume their checks after an outage. The default is two
+// minutes.
 func (s *Store) SetPolicy(p machine.Policy) {
 	s.status.Lock()
 	defer s.status.Unlock()
 	s.status.policy = p
 }
 
-// Epoch returns the last outage of the whole plane. Without a recent heartbeat, it assumes an outage that ends now.
+// Epoch returns the last outage of the whole plane. If there is no recent heartbeat, it reports an outage that
+// lasted until now.
 func (s *Store) Epoch() machine.Epoch {
 	st, now := &s.status, s.opts.Now()
 	st.Lock()
@@ -160,7 +164,7 @@ func (s *Store) Epoch() machine.Epoch {
 	return machine.Epoch{Opened: timeOf(e.opened), Alive: timeOf(e.down)}
 }
 
-// Healthy returns the error of the last heartbeat, or of checks that have just failed. It does no I/O.
+// Healthy returns an error if the last heartbeat failed, or if recording checks has just failed. It does no I/O.
 func (s *Store) Healthy() error {
 	s.status.Lock()
 	defer s.status.Unlock()
@@ -170,14 +174,14 @@ func (s *Store) Healthy() error {
 // Ping implements store.Replicas.
 func (s *Store) Ping(context.Context) error { return s.Healthy() }
 
-// CountMachines implements store.Machines. It notices the changes of other replicas with the next heartbeat.
+// CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.
 func (s *Store) CountMachines() int {
 	s.status.Lock()
 	defer s.status.Unlock()
 	return int(s.status.plane.machines)
 }
 
-// AuditChanged implements store.Auditor. It notices the entries of other replicas with the next heartbeat.
+// AuditChanged implements store.Auditor. Entries from other replicas are noticed at the next heartbeat.
 func (s *Store) AuditChanged() <-chan struct{} {
 	s.status.Lock()
 	defer s.status.Unlock()

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// visit is a call of ledger.Backend.Visit.
+// visit holds the arguments of a call to ledger.Backend.Visit.
 type visit struct {
 	note
 	f func(*ledger.Hot) ledger.Trace
@@ -38,7 +38,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, er
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
 		if out, trace, done, refusal = h.Check(&c); !done {
-			// Write the time now. A commit can wait long for a standby, so it must lock no row that checks need.
+			// Record the time here rather than in CheckRow. That commit can wait a long time for a standby, so
+			// it must not lock a row that other checks need.
 			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return trace
@@ -58,7 +59,7 @@ func (s *Store) Known(id string, by machine.Proof) (known bool) {
 	return known || err != nil
 }
 
-// visitAll answers a group of visits. It repeats those whose row another replica wrote at the same time.
+// visitAll answers a group of visits. It retries a visit if another replica wrote the same row concurrently.
 func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 	slices.SortStableFunc(group, func(a, b *job[*visit]) int { return strings.Compare(a.work.id, b.work.id) })
 	for n := 0; n < attempts && len(group) > 0; n++ {
@@ -83,19 +84,20 @@ func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 	return nil
 }
 
-// hotRow is a machine during tx.visit.
+// hotRow holds one machine's state while tx.visit runs.
 type hotRow struct {
 	ledger.Hot
 	turn, heard int64
-	pulse       []byte // as it was read; nil for an unknown machine
-	touched     bool   // heard has changed
+	pulse       []byte // the value read from the database; nil for an unknown machine
+	touched     bool   // the "heard" field has changed
 }
 
-// byIndex keeps the server from choosing a scan while the tables are small, and from keeping that plan.
+// byIndex disables sequential scans. The server would otherwise choose one while the tables are small, and keep
+// using the cached plan after they have grown.
 const byIndex = `SELECT set_config('enable_seqscan', 'off', true)`
 
-// visit reads the rows of a sorted group, decides, and writes the rows that changed. It returns the IDs of the
-// machines whose answers are void.
+// visit runs a group of visits, which must be sorted by machine ID, and writes the rows that changed. It returns
+// the IDs of the machines whose results must be discarded because of a conflict or a damaged row.
 func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 	ids := make([][]byte, 0, len(group))
 	for i, j := range group {
@@ -135,7 +137,8 @@ func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 	return lost, t.writeSeen(ids, rows, lost)
 }
 
-// writeSeen writes the changed rows, and adds those to lost that another replica has written meanwhile.
+// writeSeen writes the changed rows to the "seen" table. If another replica has written a row in the meantime,
+// writeSeen skips that row and adds its ID to the "lost" set.
 func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error {
 	var changed, pulses [][]byte
 	var turns, times []int64
@@ -150,7 +153,7 @@ func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error 
 		return nil
 	}
 	t.limit()
-	t.exec(byIndex + `, set_config('synchronous_commit', 'off', true)`) // a store may lose the latest of these values
+	t.exec(byIndex + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
 	var id pgtype.DriverBytes
 	return t.query(`UPDATE seen SET turn = seen.turn + 1, heard = q.heard, pulse = q.pulse
 		FROM unnest($1::bytea[], $2::bigint[], $3::bigint[], $4::bytea[]) AS q (id, turn, heard, pulse)

@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	connectFor = 3 * time.Second // for each host of the connection string
-	answerFor  = 5 * time.Second // for a free connection, and for one round trip
-	attempts   = 8               // how often work runs that conflicts with other transactions
+	connectFor = 3 * time.Second // timeout for each host in the connection string
+	answerFor  = 5 * time.Second // timeout for getting a connection, and for one round trip
+	attempts   = 8               // maximum number of tries when transactions conflict
 )
 
 // mode says how Store.run treats its statements.
 type mode struct {
-	begin     string        // "" makes each round trip a transaction of its own
-	limit     time.Duration // for one round trip; 0 means answerFor
+	begin     string        // the BEGIN statement; if empty, each round trip is its own transaction
+	limit     time.Duration // timeout for one round trip; 0 means answerFor
 	idle      time.Duration // how long the server waits for the next statement; 0 means 2 s
-	checks    bool          // use Store.checks
-	machine   bool          // the work is for a request of a machine
-	lock      bool          // take the lock of the ledger
-	unguarded bool          // do not read the table plane first
+	checks    bool          // use the Store.checks pool
+	machine   bool          // the work serves a request from a machine
+	lock      bool          // take the ledger lock
+	unguarded bool          // skip the initial check of the "plane" table (see tx.start)
 	once      bool          // do not run again after a conflict
 }
 
@@ -54,8 +54,8 @@ var (
 // args are the arguments of a statement, or the destinations of its columns.
 type args = []any
 
-// tx sends statements over one connection. Writes wait for the next read or the commit, to save round trips.
-// After the first failure, tx sends nothing and every method returns that failure.
+// tx sends statements over one connection. Writes are queued until the next read or the commit, to save round
+// trips. After the first failure, tx sends nothing and every method returns that failure.
 type tx struct {
 	s     *Store
 	ctx   context.Context
@@ -67,14 +67,14 @@ type tx struct {
 	changes
 }
 
-// planeRow is the row of the table plane.
+// planeRow is the row of the "plane" table.
 type planeRow struct {
 	Status
 	head                             wire.AuditHead
 	auditBytes, machines, tombstones int64
 }
 
-// run calls f and commits. It returns the first failure of the database, or else the error of f.
+// run calls f and commits. It returns the first database error, if any, and otherwise the error from f.
 func (s *Store) run(ctx context.Context, m mode, f func(*tx) error) error {
 	return retry(m.once, func() error {
 		return s.withConn(ctx, m, func(t *tx) error {
@@ -102,8 +102,9 @@ func retry(once bool, f func() error) error {
 	}
 }
 
-// poolFor returns the pool for some work, and the semaphore that limits its share of the pool, if any. Neither
-// slow lists nor returning machines can therefore keep a person from locking or deleting (R19).
+// poolFor returns the connection pool for a mode. If the mode may use only part of the pool, it also returns the
+// semaphore that enforces this limit. Slow list queries and bursts of machine requests therefore cannot stop
+// anyone from locking a person or deleting a machine (R19).
 func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct{}) {
 	switch {
 	case m.lock:
@@ -141,12 +142,12 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	if s.opts.patient {
 		m.limit, m.idle = max(m.limit, time.Minute), max(m.idle, time.Minute)
 	}
-	if m.limit == 0 { // cancelling a statement closes its connection, which a client that hangs up must not cause
+	if m.limit == 0 { // ignore client disconnects, because cancelling a statement closes the database connection
 		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
 	}
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
 	if f, ok := errors.AsType[*failure](err); ok && f.lost {
-		c.Hijack().PgConn().Conn().Close() // the pool would wait for the server before it frees the place
+		c.Hijack().PgConn().Conn().Close() // the pool would wait for the server before freeing the slot
 		s.pool.Reset()
 		s.checks.Reset()
 		s.writer.Reset()
@@ -175,13 +176,14 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	return r.Err
 }
 
-// limit makes the server give up before the replica does, and when the replica hangs.
+// limit sets the server's timeouts. The server then cancels a slow statement before the replica times out, and
+// ends the transaction if the replica hangs.
 func (t *tx) limit() {
 	t.exec(`SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', $2, true)`,
 		strconv.FormatInt((t.mode.limit-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idle, 2*time.Second).Milliseconds(), 10))
 }
 
-// start queues the statements with which all work begins. They fail unless this planed may use the database.
+// start queues the statements that precede all other work. They fail if this planed must not use the database.
 func (t *tx) start() {
 	if t.limit(); t.mode.unguarded {
 		return
@@ -231,7 +233,8 @@ func (t *tx) send() error {
 	return t.err
 }
 
-// query reads each row of a statement into out, and calls f unless it is nil. f must not use t.
+// query runs a statement. It scans each result row into "out" and then calls f, unless f is nil. f must not use
+// t.
 func (t *tx) query(sql string, in, out args, f func() error) error {
 	var stopped error
 	t.queue.Queue(sql, in...).Query(func(rows pgx.Rows) error {
@@ -279,7 +282,8 @@ func (s *Store) exec(ctx context.Context, sql string, in ...any) (n int64, err e
 }
 
 // evict ends the connections of replicas that hold a lock and have stopped in the middle of a round trip. The
-// time limits of the server do not cover that case. A database that lacks these functions just returns an error.
+// time limits of the server do not cover that case. A database that lacks the necessary SQL functions returns an
+// error, which evict ignores.
 func (s *Store) evict(ctx context.Context) {
 	s.run(ctx, mode{checks: true, unguarded: true}, func(t *tx) error {
 		return t.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Reasons why a database serves no plane.
+// These errors explain why a plane cannot use a database.
 var (
 	ErrEmpty   = errors.New("the database holds no plane")
 	ErrMoving  = errors.New("planed migrate is moving the plane, or was interrupted")
@@ -30,19 +30,19 @@ var (
 	errNoConnection = fmt.Errorf("%w: no connection to the database is available", store.ErrBusy)
 )
 
-// failure is an error of the database. It matches store.ErrStorage. Its text contains neither the connection
-// string nor an address.
+// failure is a database error. It matches store.ErrStorage. Its text contains neither the connection string nor
+// an address.
 type failure struct {
 	cause error
 	code  string // the SQLSTATE, if the server answered
 	lost  bool   // other connections to this server are probably useless too
-	final bool   // waiting does not help
+	final bool   // retrying later will not help
 }
 
 func (f *failure) Error() string   { return f.cause.Error() }
 func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 
-// failed turns an error of pgx into a *failure.
+// failed turns a pgx error into a *failure.
 func failed(err error) error {
 	if err == nil {
 		return nil
@@ -86,7 +86,7 @@ func hasCode(err error, codes ...string) bool {
 // pause of this process.
 func conflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
 
-// lasting removes store.ErrStorage from an error that waiting does not mend.
+// lasting unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.
 func lasting(err error) error {
 	if f, ok := errors.AsType[*failure](err); ok && f.final {
 		return f.cause

@@ -10,7 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// line passes jobs to one worker in groups, because a round trip and a commit cost far more than a row.
+// A line is a queue that passes jobs to one worker in groups, because a round trip and a commit cost far more
+// than a row.
 type line[T any] struct {
 	pace
 	jobs  chan *job[T]
@@ -18,9 +19,9 @@ type line[T any] struct {
 }
 
 type pace struct {
-	queue, group int // how many jobs can wait, and how many a group has at most
-	// pause is how long a group collects jobs. A full group starts at once, and so does a job that meets no
-	// other one.
+	queue, group int // maximum number of jobs in the queue and in one group
+	// pause is how long the worker collects jobs for a group. It skips the pause if the group is full or if jobs
+	// are arriving one at a time.
 	pause  time.Duration
 	strict bool // every group waits for the whole pause, which limits the rate
 }
@@ -33,7 +34,8 @@ type job[T any] struct {
 	done  chan struct{}
 }
 
-// startLine starts a worker that calls run for each group. An error of run is the answer to all jobs.
+// startLine starts a worker that calls run for each group. If that call fails, every job in the group gets its
+// error.
 func startLine[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run func(context.Context, []*job[T]) error) *line[T] {
 	l := &line[T]{pace: p, jobs: make(chan *job[T], p.queue), ended: make(chan struct{})}
 	owner.Go(func() {

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// presences gives each presence a number. A state has the number 3 × traits + presence.
+// presences gives each presence a number. A machine's state is encoded as 3 × traits + presence.
 var presences = [...]string{wire.Present, wire.Absent, wire.Never}
 
 func stateOf(number int) machine.State { return machine.Traits(number / 3).State(presences[number%3]) }
@@ -40,20 +40,21 @@ func (q *search) starts(column, prefix string) string {
 
 // state returns an expression for the number of a machine's state. It agrees with machine.Policy.Presence.
 func (q *search) state() string {
-	// first finds the lowest time in a range from which machines are present.
+	// first returns the earliest check time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
 			presence, _ := q.Policy.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
 			return presence == wire.Present
 		}))
 	}
-	// Checks that are dated far in the future have a cutoff of their own, because the clock was set back.
+	// Check times can be far in the future if the clock was set back. Such times need a separate cutoff.
 	future := max(0, q.Now.Add(q.Policy.Silence()).UnixMicro())
 	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END",
 		q.number(first(0, future)), q.number(future), q.number(first(future+1, 1<<60)))
 }
 
-// from returns the FROM and WHERE clauses. The server drops the join if nothing reads seen.
+// from returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"
+// table.
 func (q *search) from() string {
 	where := []string{"deleted_at = 0"}
 	for _, c := range [][2]string{{"name = %s", q.Name}, {"owner = %s", q.Owner}, {"version = %s", q.AgentVersion}, {"%s = ANY(blockers)", q.Blocker}} {
@@ -95,7 +96,7 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " + q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
 	var name, id []byte
 	read := s.scan
-	if sel.Name != "" { // commands that name a machine do not wait behind long lists
+	if sel.Name != "" { // commands that name a machine must not wait for slow list queries
 		read = s.query
 	}
 	err = read(ctx, sql, q.in, args{&name, &id}, func() error {
@@ -153,7 +154,7 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	return words, err
 }
 
-// measure runs a statement for a method that has no error result. While the database is gone, it fails at once.
+// measure runs a query for statistics. It fails immediately if the last heartbeat failed.
 func (s *Store) measure(sql string, in, out args, f func() error) error {
 	if err := s.status.reachable(); err != nil {
 		return err
@@ -161,14 +162,14 @@ func (s *Store) measure(sql string, in, out args, f func() error) error {
 	return s.scan(context.Background(), sql, in, out, f)
 }
 
-// CountOrders implements store.Orders. The result is zero while the database fails.
+// CountOrders implements store.Orders. The result is zero while the database is unavailable.
 func (s *Store) CountOrders() (n store.OrderCounts) {
 	s.measure(`SELECT coalesce(sum(waiting), 0)::bigint, coalesce(sum(claimed), 0)::bigint, (SELECT coalesce(sum(size), 0)::bigint FROM held)
 		FROM machine WHERE waiting + claimed > 0`, nil, args{&n.Waiting, &n.Claimed, &n.Bytes}, nil)
 	return n
 }
 
-// Rotations implements store.Machines. The result is zero while the database fails.
+// Rotations implements store.Machines. The result is zero while the database is unavailable.
 func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 	s.measure(`SELECT count(nullif(rotate_at, 0)), count(nullif(staged_at, 0)), count(*) FILTER (WHERE heard - coalesce(nullif(staged_at, 0), rotate_at) > $1)
 		FROM machine JOIN seen USING (id) WHERE rotate_at + staged_at <> 0`, args{p.Silence().Microseconds()}, args{&n.Requested, &n.Staged, &n.Stuck}, nil)

@@ -39,7 +39,7 @@ func (t table) insert() string {
 	return "INSERT INTO " + t.name + " (" + t.columns + ") VALUES (" + places + ")"
 }
 
-// machineValues returns a row of machineTable.
+// machineValues returns the values to insert into machineTable.
 func machineValues(r *machine.Row) args {
 	var h ledger.Hot
 	h.Warm(r)
@@ -59,14 +59,14 @@ func machineValues(r *machine.Row) args {
 		int64(r.Traits()), deleted, r.Gate, r.Held.URL, r.Held.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
 }
 
-// seenValues returns the first row of a machine in seenTable.
+// seenValues returns the values to insert into seenTable for a new machine.
 func seenValues(r *machine.Row, heard int64) args {
 	var h ledger.Hot
 	h.Sequence.Late(r.Told.Instance, r.Told.Seq)
 	return args{[]byte(r.ID), heard, h.Pulse()}
 }
 
-// storedMachine has the values of a machine that are not in machine.Row.
+// storedMachine holds the stored fields that are not part of machine.Row.
 type storedMachine struct {
 	ledger.Hot
 	revision int64
@@ -103,7 +103,7 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 func (t *tx) Machine(id string) (*machine.Row, error) {
 	where := `m.id = $1`
 	if t.mode.lock {
-		where += ` FOR UPDATE OF m` // UpdateMachine writes rows without the lock of the ledger
+		where += ` FOR UPDATE OF m` // UpdateMachine writes rows without the ledger lock
 	}
 	rows, err := t.machines(where, []byte(id))
 	if err != nil || len(rows) == 0 {
@@ -147,8 +147,8 @@ func (t *tx) Owns(person string) (owns bool, err error) {
 	return owns, err
 }
 
-// Import adds new rows and their audit events in one transaction. It checks no rights. Benchmarks use it,
-// because a million single admissions take too long.
+// Import adds new rows and their audit events in one transaction. It does not check permissions. Benchmarks use
+// it, because a million single admissions take too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
 	return s.updates.do(ctx, func(t *tx) error {
 		for _, r := range rows {

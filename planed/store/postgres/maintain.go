@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// Stats implements store.Maintenance. While the database fails, it returns the last known counts.
+// Stats implements store.Maintenance. While the database is unavailable, it returns the last known counts.
 func (s *Store) Stats() store.Stats {
 	st, now := &s.status, s.opts.Now()
 	st.Lock()
@@ -63,7 +63,7 @@ func (s *Store) expire(ctx context.Context, now time.Time) {
 	}
 }
 
-// Dump is a ledger.Dump of one snapshot. It blocks no replica.
+// Dump implements ledger.Dump. It reads a snapshot, so it does not block any replica.
 func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	return s.run(ctx, dumping, func(t *tx) error {
 		e, _ := t.readEpoch()
@@ -108,7 +108,7 @@ func (s *Store) asFile(ctx context.Context, f func(*os.File) error) error {
 	return f(file)
 }
 
-// Backup writes a bbolt file, so that all planes have the same backups and the same restore.
+// Backup writes a bbolt file, so that the backup format and the restore procedure are the same for all stores.
 func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	return s.asFile(ctx, func(file *os.File) error {
 		_, err := io.Copy(w, file)
@@ -116,7 +116,8 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// Verify checks the values that only this store has. It then verifies the records as a restore would.
+// Verify checks the derived columns and totals that are specific to PostgreSQL. It then verifies the records as
+// a restore would.
 func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 	err = s.run(ctx, dumping, func(t *tx) error {
 		return t.verify(func(format string, a ...any) {
@@ -164,7 +165,7 @@ func (t *tx) verify(say func(string, ...any)) error {
 			tombstones++
 		}
 		if !seen {
-			say("machine %s has no row in the table seen", id)
+			say("machine %s has no row in the \"seen\" table", id)
 		}
 		want, names := machineValues(r)[1:], strings.Split(machineColumns, ", ")
 		for i, name := range names[:len(names)-1] {
@@ -175,10 +176,10 @@ func (t *tx) verify(say func(string, ...any)) error {
 		return nil
 	})
 	if p := t.plane; p.machines != machines || p.tombstones != tombstones {
-		say("the store counts %d machines and %d deleted ones, but has %d and %d", p.machines, p.tombstones, machines, tombstones)
+		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machines, p.tombstones, machines, tombstones)
 	}
 	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{ledger.OpenOrders}, args{&n}, nil); n != queued {
-		say("the machines count %d unfinished orders, but the queues have %d", queued, n)
+		say("the per-machine counts add up to %d unfinished orders, but the queues have %d", queued, n)
 	}
 	last := audit.Genesis
 	t.query(`SELECT entry FROM audit ORDER BY seq DESC LIMIT 1`, nil, args{&record}, func() error {

@@ -5,19 +5,19 @@
 //
 //   - No replica has a copy of a row. Every decision reads the database after its request arrived. The same
 //     round trip verifies that the server accepts writes, so an outdated standby decides nothing.
-//   - Changes lock the only row of the table plane, which holds the head of the audit log. They therefore run
-//     one after the other, as in one process. The server ends a transaction whose replica hangs.
-//   - A change to one machine that has no audit entry does not take that lock. It writes only if the revision of
-//     the row is still the one that it read. Otherwise, it runs again with the lock.
-//   - A plain check takes no lock that lasts between two round trips. It reads the machine's row in seen, and
-//     writes it if no other replica did so in between. Otherwise, it reads again.
+//   - Changes take the ledger lock: they lock the only row in the "plane" table, which holds the head of the
+//     audit log. They therefore run one at a time. If a replica hangs, the server ends its transaction.
+//   - A change skips that lock if it affects only one machine and needs no audit entry. It writes the row only
+//     if the revision has not changed since the row was read. Otherwise, it runs again with the lock.
+//   - A plain check holds no lock between round trips. It reads the machine's row in the "seen" table, and
+//     writes the row back unless another replica has changed it. In that case, the check starts over.
 //
 // # Failures
 //
-// The first failure of a statement ends its transaction and replaces every decision with store.ErrStorage or
+// A failed statement ends its transaction, and every operation in that transaction returns store.ErrStorage or
 // store.ErrBusy. A transaction runs again only if the server says that it was rolled back. If the answer to a
-// commit is lost, the change is complete or absent, together with its audit entries. The caller gets an error,
-// as if its own connection had lost the answer.
+// commit is lost, the change and its audit entries are either all stored or all discarded. The caller gets an
+// error, as if its own connection had lost the answer.
 //
 // The store uses no advisory locks and no notifications, and its settings last for one transaction.
 package postgres
@@ -48,9 +48,9 @@ type Options struct {
 	// Offline opens the store for maintenance. The store then sends no heartbeat, and can read a primary server
 	// that has turned read-only.
 	Offline bool
-	// Origin identifies the plane of the caller. If it is set, the database of another plane is refused.
+	// Origin identifies the caller's plane. If it is set, Open refuses a database that belongs to another plane.
 	Origin string
-	Dir    string           // for temporary files; "" means the directory of the system
+	Dir    string           // for temporary files; "" means the system's temporary directory
 	Now    func() time.Time // nil means time.Now; several goroutines call it
 
 	patient    bool          // allow a minute for each statement, and between two statements
@@ -63,9 +63,9 @@ type Store struct {
 	*ledger.Ledger
 	opts   Options
 	pool   *pgxpool.Pool
-	checks *pgxpool.Pool // for checks and heartbeats, so that slow lists cannot make machines absent
-	writer *pgxpool.Pool // for changes under the lock of the ledger
-	moving bool          // the store belongs to a Database, and works in every State
+	checks *pgxpool.Pool // for checks and heartbeats, so that slow queries cannot make machines look absent
+	writer *pgxpool.Pool // for changes under the ledger lock
+	moving bool          // set if a Database uses the store to move a plane; disables the State check
 
 	forMachines, forScans chan struct{} // see poolFor
 
@@ -101,7 +101,7 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 	if missing, ok := errors.AsType[*fs.PathError](err); ok {
 		return nil, fmt.Errorf("the connection string names a file that cannot be read: %w", missing)
 	}
-	if err != nil || dsn.Empty() { // the error of pgx can quote the password
+	if err != nil || dsn.Empty() { // the pgx error can contain the password
 		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE")
 	}
 	return c, nil
@@ -142,7 +142,7 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 }
 
 // Open opens the store and applies missing migrations. The error wraps store.ErrStorage or store.ErrBusy only if
-// waiting can help.
+// a later attempt may succeed.
 func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	s, err := connect(dsn, opts)
 	if err != nil {
@@ -203,8 +203,7 @@ func (s *Store) every(ctx context.Context, d time.Duration, f func()) {
 	})
 }
 
-// Flush writes the uses of tokens and of retiring material. It also makes the commits durable that did not wait
-// for the disk.
+// Flush writes the uses of tokens and of retiring material. It also makes earlier asynchronous commits durable.
 func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
@@ -215,10 +214,10 @@ func (s *Store) Flush(ctx context.Context) error {
 	return cmp.Or(s.flushUses(ctx), s.FlushTokens(ctx))
 }
 
-// Close flushes if the database works, and closes the connections.
+// Close flushes buffered values if the database is healthy, and closes the connections.
 func (s *Store) Close() error {
 	if s.Healthy() == nil {
-		s.Flush(context.Background()) // a store may lose these values
+		s.Flush(context.Background()) // ignore the error: these values need not be durable
 	}
 	s.disconnect()
 	return nil
@@ -234,7 +233,7 @@ func (s *Store) disconnect() {
 	})
 }
 
-// micros returns a time as the tables store it.
+// micros returns t in microseconds since 1970, or 0 for the zero time.
 func micros(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

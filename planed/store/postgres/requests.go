@@ -12,14 +12,14 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// requestValues returns a row of requestTable.
+// requestValues returns the values to insert into requestTable.
 func requestValues(w *enroll.Waiting) args {
 	return args{[]byte(w.Code.Hex()), []byte(w.Installation.Hex()), []byte(w.Poll.Hex()), w.From[:], micros(w.Heard), micros(w.ExpiresAt),
 		ledger.EncodeRequest(w.Request)}
 }
 
 // networks gives each network a random label, so that the database holds nothing that is derived from an address
-// (R18). The rate of requests limits the number of labels.
+// (R18). The rate limit on requests also bounds the number of labels.
 type networks struct {
 	sync.Mutex
 	labels map[enroll.Network]enroll.Network
@@ -42,8 +42,8 @@ func (n *networks) forget() {
 	n.labels = map[enroll.Network]enroll.Network{}
 }
 
-// Enroll implements store.Enrollments. Strangers can call it, so a replica writes at most 400 requests per second,
-// over one connection and without the lock of the ledger.
+// Enroll implements store.Enrollments. Requests are unauthenticated, so a replica writes at most 400 requests
+// per second, over one connection and without the ledger lock.
 func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error {
 	return s.requests.do(ctx, &enroll.Waiting{Request: r, Code: code, Heard: r.At})
 }
@@ -54,7 +54,7 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 	}
 	return s.run(ctx, writing, func(t *tx) error {
 		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
-		t.exec(setCounter, ledger.Requests, 0) // the replicas take turns on this row
+		t.exec(setCounter, ledger.Requests, 0) // lock this row, so that only one replica adds requests at a time
 		var n int64
 		t.query(`SELECT count(*) FROM request`, nil, args{&n}, nil)
 		t.exec(byIndex)
@@ -65,7 +65,7 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 	})
 }
 
-// enroll adds a request to a table that has *n rows.
+// enroll adds a request to the table, and updates the row count in *n.
 func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
 	values := requestValues(w)
 	if t.count(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
@@ -82,7 +82,7 @@ func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
 	return t.exec(requestTable.insert(), values...)
 }
 
-// relieve lets enroll.Table choose the requests that make room for w. It returns how many it removed.
+// relieve evicts requests to make room for w, and returns how many it evicted. enroll.Table chooses which ones.
 func (t *tx) relieve(w *enroll.Waiting) int64 {
 	var table enroll.Table
 	var codes []secret.Digest
@@ -104,7 +104,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 			gone = append(gone, []byte(d.Hex()))
 		}
 	}
-	// A person may have looked at a request since it was read.
+	// A person may have looked at a request since the query above.
 	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
 }
 

@@ -8,13 +8,13 @@ import (
 )
 
 // A released migration never changes. A new one only adds tables, indexes and columns with defaults, so that the
-// previous release keeps running next to the new one. A migration that ends the support of older releases raises
-// plane.oldest.
+// previous release keeps running next to the new one. A migration that breaks older releases must raise the
+// "oldest" column in the "plane" table.
 //
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
-// embedded returns the migrations. The first one has the version 1.
+// embedded returns the migrations. The first one is version 1.
 func embedded() (all []string) {
 	names, _ := fs.Glob(migrationFiles, "migrations/*.sql") // embedded files are always readable
 	for _, name := range names {
@@ -49,7 +49,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		}
 		tried = has
 		last = s.run(ctx, mode{begin: beginWrite, limit: 10 * time.Minute, idle: answerFor, unguarded: true}, func(t *tx) error {
-			// A migration that waits for a table makes all checks wait behind it, so it gives up soon.
+			// Use a short timeout, because all checks are blocked while a migration waits for a table lock.
 			if has > 0 {
 				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
 				if t.count(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {
@@ -62,7 +62,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
 			defer cancel()
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
-			t.exec(`UPDATE plane SET version = $1`, has+1) // last, for databases that commit each change of the schema
+			t.exec(`UPDATE plane SET version = $1`, has+1) // runs last, because some databases auto-commit schema changes
 			return failed(err)
 		})
 	}

@@ -14,15 +14,15 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// uses collects the uses of retiring material until the next flush. It has at most one entry for each kind and
-// machine or API path.
+// The uses type buffers the use counts for retiring material until the next flush. For each kind of material, it
+// has at most one entry per machine or API path.
 type uses struct {
-	flushing sync.Mutex // so that a count that follows a flush sees all earlier uses
+	flushing sync.Mutex // serializes flushes, so that all earlier uses are stored when a flush returns
 	mu       sync.Mutex
 	by       map[user]machine.Uses
 }
 
-// user is the key of the table used.
+// user is the key of the "used" table.
 type user struct {
 	kind   string
 	caller bool
@@ -59,8 +59,8 @@ func (s *Store) CallerUsed(kind, path string, now time.Time) {
 	s.uses.add(user{kind, true, path}, 1, now)
 }
 
-// flushUses writes the collected uses. If the answer to a commit is lost, it counts them twice, which can only
-// delay a rotation.
+// flushUses writes the collected uses. If the answer to a commit is lost, the uses may be counted twice, which
+// can only delay a rotation.
 func (s *Store) flushUses(ctx context.Context) (err error) {
 	u := &s.uses
 	u.flushing.Lock()
@@ -93,20 +93,21 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 	return err
 }
 
-// ResetUses begins a new round, because deleting a row for each machine would hold the lock too long. Uses that
-// are not flushed yet count for the new round, which can only delay its rotation.
+// ResetUses increments the round number, which invalidates the existing counts. Deleting a row for each machine
+// would hold the lock too long. Unflushed uses are added to the new round, which at worst delays the rotation.
 func (t *tx) ResetUses(kind string) error {
 	name := ledger.Table("round:" + kind)
 	t.SetCounter(name, t.Counter(name)+1)
 	return t.err
 }
 
-// roundOf returns an SQL expression for the current round of a kind. Rows of other rounds do not count.
+// roundOf returns an SQL expression for the current round number of a kind of material (see ResetUses). Queries
+// ignore rows from other rounds.
 func roundOf(kind string) string {
 	return `coalesce((SELECT n FROM counter WHERE name = 'round:' || ` + kind + `::text), 0)`
 }
 
-// heldColumn returns the column of machine that has the version of a material.
+// heldColumn returns the column in the "machine" table that holds the given material's version.
 func heldColumn(kind string) string {
 	return []string{"gate", "url", "trust"}[max(0, slices.Index(ledger.Kinds, kind))]
 }

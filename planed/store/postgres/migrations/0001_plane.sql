@@ -1,7 +1,7 @@
 -- Names and keys are bytea, so that they sort by their bytes in every locale. Times are
 -- microseconds since 1970 on the clock of a replica; 0 means never.
 
--- The only row is also the lock of the ledger.
+-- This table has a single row, which also serves as the ledger lock.
 CREATE TABLE plane (
     one bigint PRIMARY KEY CHECK (one = 1),
     version bigint NOT NULL, -- the last migration that was applied
@@ -20,13 +20,13 @@ INSERT INTO plane (one, version, oldest, state) VALUES (1, 1, 1, 'empty');
 CREATE TABLE epoch (
     one bigint PRIMARY KEY CHECK (one = 1),
     beat bigint NOT NULL,   -- the last heartbeat, on the clock of the database
-    alive bigint NOT NULL,  -- the last heartbeat, on the clock of its replica
+    alive bigint NOT NULL,  -- the last heartbeat, on the clock of the replica that wrote it
     opened bigint NOT NULL, -- the end of the last outage
     down bigint NOT NULL    -- the start of the last outage
 ) WITH (fillfactor = 50);
 INSERT INTO epoch VALUES (1, 0, 0, 0, 0);
 
--- The columns from summary to certified_to are derived from record.
+-- The columns from "summary" to "certified_to" are derived from the "record" column.
 CREATE TABLE machine (
     id bytea PRIMARY KEY,
     revision bigint NOT NULL DEFAULT 0,
@@ -69,7 +69,7 @@ CREATE TABLE audit (
     seq bigint PRIMARY KEY,
     at bigint NOT NULL,
     subject bytea NOT NULL,
-    actor bytea, -- only a machine that is not the subject
+    actor bytea, -- NULL unless the actor is a machine other than the subject
     entry bytea NOT NULL
 );
 CREATE INDEX audit_at ON audit (at);
@@ -96,7 +96,7 @@ CREATE TABLE request (
     record bytea NOT NULL
 ) WITH (fillfactor = 70);
 
--- Uses of retiring material. who is the ID of a machine, or the API path of unknown callers.
+-- Uses of retiring material. The "who" column holds a machine ID or, for unidentified callers, the API path.
 CREATE TABLE used (
     kind text,
     caller boolean,
@@ -107,6 +107,6 @@ CREATE TABLE used (
     PRIMARY KEY (kind, caller, who)
 ) WITH (fillfactor = 50);
 
--- These two tables belong to the running replicas. Backups do not contain them.
+-- These two tables hold the runtime state of the replicas. Backups do not contain them.
 CREATE TABLE report (kind text, replica text, at bigint NOT NULL, value bytea NOT NULL, PRIMARY KEY (kind, replica)) WITH (fillfactor = 50);
 CREATE TABLE shared (name bytea PRIMARY KEY, revision bigint NOT NULL, value bytea NOT NULL, expires bigint NOT NULL) WITH (fillfactor = 50);
