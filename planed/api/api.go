@@ -48,8 +48,8 @@ type Config struct {
 	CertificateLife time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
-	// MaxConcurrent is the maximum number of requests that run at once in a lane; 0 means 1024. Further
-	// requests get a 503, so that they do not slow down the running ones (R19).
+	// MaxConcurrent limits the concurrent requests of each group of callers (see the lane type); 0 means 1024.
+	// Further requests get a 503, so that they do not slow down the running ones (R19).
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
 	Gate *gate.Gate
@@ -120,7 +120,7 @@ func New(c Config) *API {
 	return a
 }
 
-// Sweep drops expired entries: used nonces, failed logins and quota accounts. Call it about once a minute.
+// Sweep drops expired entries: used nonces, failed logins and quota buckets. Call it about once a minute.
 func (a *API) Sweep() {
 	a.nonces.Sweep()
 	a.failures.Sweep()
@@ -138,9 +138,9 @@ type call struct {
 	with     secret.Digest // digest of the session or token
 	gate     gate.Use      // the presented gate token
 	leave    func()        // releases the request's slots; nil if it holds none
-	told     bool          // any use of a retiring gate token or URL is attributed to a known machine
+	told     bool          // the caller is a known machine, so Store.CallerUsed is not needed
 	old      bool          // the request came to a retiring URL
-	machine  bool          // the request has reached machineLane
+	machine  bool          // the request was assigned to machineLane
 
 	made []byte // buffer for the answer to a check
 }

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// removeMany is POST /v1/deletions. Each deletion is a change of its own, with its own check of the
-// owner, audit entry and price. They run at the same time, so that the store commits them together.
+// removeMany is POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
+// The deletions run concurrently, so that the store commits them together.
 func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {
 		return bad("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
@@ -18,7 +18,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
 		return &limitedError{wait, "too many changes in this login session, with this key, or by this person"}
 	}
-	// Only one such request runs at a time, so that the queue of the store keeps room for checks.
+	// Run only one bulk deletion at a time, to leave room for checks in the store's queue.
 	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})
 	if err != nil {
 		return err
@@ -33,6 +33,6 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 		})
 	}
 	group.Wait()
-	leave() // before the answer, which the caller can read slowly
+	leave() // release the slot first, because the client may read the answer slowly
 	return c.answer(wire.Deletions{Deleted: slices.DeleteFunc(deleted, func(d wire.DeleteAnswer) bool { return d.Machine == "" })})
 }

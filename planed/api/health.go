@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pingEvery is how long the result of a ping is reused. Anybody can request /healthz, so a
-	// request must not cost a query.
+	// pingEvery is how long the result of a database ping is cached. Anybody can request /healthz, so it must
+	// not query the database every time.
 	pingEvery = time.Second
 	pingFor   = 2 * time.Second
 )
@@ -79,15 +79,15 @@ func (a *API) MetricsHandler() http.Handler {
 		return 1
 	}))
 	mux := http.NewServeMux()
-	// While the database is gone, serve the metrics that do not need it.
+	// While the database is unreachable, still serve the metrics that do not need it.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{own, a.metrics.registry},
 		promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 10 * time.Second, ErrorHandling: promhttp.ContinueOnError}))
 	mux.HandleFunc("GET /debug/pprof/{name}", profile)
 	return mux
 }
 
-// profile serves the profiles that contain only function names and counts. Every account on the host
-// can reach the listener, and full stack traces (debug=2) show the values of arguments.
+// profile serves only profiles that consist of function names and counts. It refuses full stack traces
+// (debug=2), because they show argument values and every user on the host can reach this listener.
 func profile(w http.ResponseWriter, r *http.Request) {
 	switch name, debug := r.PathValue("name"), r.FormValue("debug"); {
 	case debug != "" && debug != "0" && debug != "1":

@@ -2,8 +2,8 @@ package api
 
 import "fleet.example/fleet/core/wire"
 
-// lane is a group of callers with its own limit of running requests. A full lane delays no other lane, so
-// returning machines lock out no person, and a herd of logins locks out no machine (R19).
+// lane is a group of callers with its own limit on concurrent requests. The limits are independent, so a wave
+// of reconnecting machines cannot lock out people, and a flood of logins cannot lock out machines (R19).
 type lane int
 
 const (
@@ -17,7 +17,7 @@ func (a *API) laneOf(rt *Route, c *call) lane {
 	switch rt.Who {
 	case Machine:
 		return machineLane
-	case Sleeper: // these routes need no gate token, but strangers must not fill the lane of machines
+	case Sleeper: // these routes need no gate token, but strangers must not fill machineLane
 		if a.Gate != nil && verified(c.r.TLS) == nil {
 			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
 				return publicLane
@@ -30,8 +30,8 @@ func (a *API) laneOf(rt *Route, c *call) lane {
 	return personLane
 }
 
-// width returns how many requests of a lane can run at once. Machines get half of MaxConcurrent, so that they
-// cannot fill the store's queue of writes.
+// width returns the limit on concurrent requests for l. Machines get half of MaxConcurrent, so that they
+// cannot fill the store's write queue.
 func (a *API) width(l lane) int64 {
 	if l == machineLane {
 		return int64(a.MaxConcurrent+1) / 2
@@ -39,9 +39,9 @@ func (a *API) width(l lane) int64 {
 	return int64(a.MaxConcurrent)
 }
 
-// lostCheck reports whether a 503 may have cost a machine its check. That includes a request for a certificate,
-// without which some machines cannot check. It excludes the failures that a caller can cause on an idle plane,
-// by hanging up or with a slow body.
+// lostCheck reports whether a 503 may have kept a machine from checking. Certificate requests are included,
+// because some machines need a new certificate before they can check. Failures that the client can cause
+// itself, by hanging up or sending slowly, are excluded.
 func lostCheck(rt *Route, c *call, err error) bool {
 	return (rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate) && (c.machine || err == errCutOff) && c.ctx().Err() == nil
 }

@@ -34,7 +34,7 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		return err
 	case len(places) == 0:
 		doc.Similar = wire.SimilarNames(f.match, func(name string) bool {
-			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // an error only costs the hint
+			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // on error, just omit the suggestion
 			return len(found) > 0
 		})
 	case len(places) == maxCandidates:
@@ -51,8 +51,8 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 	})
 }
 
-// named finds the machines whose name is word. If there are none and orPrefix is true, it treats word as a
-// prefix. On return, sel includes the condition that was used.
+// named finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
+// instead. On return, sel includes the condition that was used.
 func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) ([]wire.MachinePlace, error) {
 	sel.Name = word
 	places, err := a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
@@ -63,7 +63,7 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 	return a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
 }
 
-// resolveBody is enough for wire.MaxResolve names of the maximum length.
+// resolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
 const resolveBody = 700 << 10
 
 // resolve is POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the whole

@@ -8,32 +8,31 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// quota limits how many changes people can make. Most changes add an entry to the audit log.
-// Without a limit, somebody with a stolen session could fill the disk.
+// quota limits how many changes people can make. Most changes add an entry to the audit log. Without a limit,
+// somebody with a stolen session could fill the disk.
 //
-// Each change is charged to three accounts: the session or token, the key that opened the session (or all
-// tokens of the person together), and the person. A login is charged to the key and the person. If any of these
-// accounts has no credit left, the change is refused.
+// Each change takes credit from three rate-limit buckets: one for the session or token, one for the key that
+// opened the session, and one for the person. Tokens have no key, so all of a person's tokens share the
+// second bucket. A login is charged to the key and the person. If any bucket is empty, the request is
+// refused.
 //
-//   - The account of the person is the overall limit: new sessions, keys and tokens bring no new
-//     credit.
-//   - The other accounts are smaller, so one stolen session, key or token cannot use up the credit that the
+//   - The person's bucket is the overall limit: new sessions, keys and tokens add no credit.
+//   - The other buckets are smaller, so one stolen session, key or token cannot use up the credit that the
 //     person needs to lock the thief out. A thief whose key vouches (see package vouch) can do more harm: add
-//     keys until the person's credit runs out, or remove the person's other keys. Another owner must then lock
-//     the person.
+//     keys until the person's credit runs out, or remove the person's other keys. Another owner must then
+//     lock the person.
 //
-// Every account regains one credit per second. The full credit grows with the number of machines, because
+// Every bucket regains one credit per second. Its capacity grows with the number of machines, because
 // commands such as fleet label can change all machines at once.
 //
-// A new machine therefore brings more credit than its admission costs, so these accounts do not
-// limit how many machines somebody can admit. For this reason, each admission is also charged to a
-// second set of accounts, whose credit does not depend on the number of machines.
+// A new machine thus adds more credit than its admission costs, so these buckets cannot limit admissions.
+// Each admission is therefore also charged to a second set of buckets with a fixed capacity.
 type quota struct {
 	now  func() time.Time
 	mu   sync.Mutex
-	full map[string]time.Time // account → when it has its full credit again
-	// machines is the peak number of machines since all accounts were last full. Using the peak keeps the
-	// credit from shrinking during a bulk deletion.
+	full map[string]time.Time // when each bucket will be full again, by name
+	// machines is the peak number of machines since all buckets were last full. Using the peak keeps their
+	// capacity from shrinking during a bulk deletion.
 	machines int
 }
 
@@ -42,14 +41,14 @@ const (
 	quotaPerMachine = 4
 )
 
-// account is one of the accounts that pay for a change.
+// account describes one rate-limit bucket.
 type account struct {
 	name  string
-	times int  // the account holds this many times the credit of a session
-	fixed bool // the credit does not depend on the number of machines
+	times int  // capacity, as a multiple of a session's capacity
+	fixed bool // the capacity does not depend on the number of machines
 }
 
-// accounts returns the accounts that pay for a change made with a session or token, smallest account first.
+// accounts returns the rate-limit buckets for a change made with a session or token, smallest first.
 func accounts(with secret.Digest, p store.Principal) []account {
 	all := loginAccounts(p.Key, p.Person)
 	if p.Key == "" {
@@ -58,7 +57,7 @@ func accounts(with secret.Digest, p store.Principal) []account {
 	return append([]account{{name: string(with[:]), times: 1}}, all...)
 }
 
-// admissionAccounts returns the accounts that pay for a request that can admit a machine.
+// admissionAccounts returns the rate-limit buckets for a request that can admit a machine.
 func admissionAccounts(with secret.Digest, p store.Principal) []account {
 	all := accounts(with, p)
 	for _, a := range all {
@@ -67,18 +66,17 @@ func admissionAccounts(with secret.Digest, p store.Principal) []account {
 	return all
 }
 
-// loginAccounts returns the accounts that pay for a login.
+// loginAccounts returns the rate-limit buckets for a login.
 func loginAccounts(key, person string) []account {
 	return []account{{name: "key " + key, times: 10}, {name: "person " + person, times: 20}}
 }
 
-// price returns the cost of a request, in changes. A long body costs more, because the labels and names in it
+// price returns how many credits a request costs. A long body costs more, because the labels and names in it
 // end up in the audit log.
 func price(body []byte) int { return 1 + len(body)>>10 }
 
-// take charges each of the accounts for a number of changes. If one of them has too little credit
-// left, take charges none of them and returns how long the caller must wait. machines is the current
-// number of machines.
+// take deducts one credit per change from each bucket. If any bucket has too little credit, take deducts
+// nothing and returns how long the caller must wait. "machines" is the current size of the fleet.
 func (q *quota) take(changes, machines int, from []account) (wait time.Duration) {
 	now := q.now()
 	q.mu.Lock()
@@ -113,7 +111,7 @@ func (q *quota) take(changes, machines int, from []account) (wait time.Duration)
 	return 0
 }
 
-// sweep forgets the accounts that have their full credit.
+// sweep forgets the buckets that are full.
 func (q *quota) sweep() {
 	now := q.now()
 	q.mu.Lock()

@@ -119,7 +119,7 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 	}
 }
 
-// whole returns a handler that calls page only after the whole body has arrived, so that slow senders cannot
+// whole wraps a page handler so that it runs only after the entire body has arrived. Slow senders then cannot
 // exhaust the concurrency limit of the web pages.
 func (a *API) whole(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -164,9 +164,10 @@ const (
 // bodies tracks the request bodies that are still arriving. If their buffers together exceed the budget, the
 // plane abandons the slowest bodies and closes their connections.
 //
-// Slowness is measured as lag. A body's lag grows as time passes, and every byte that arrives reduces it by
-// 1/pace seconds, but not below zero. The lag therefore stays small on every link that is faster than pace. It
-// grows if somebody sends all but the last byte at once and then waits.
+// Slowness is measured as lag: how far a body has fallen behind a minimum transfer rate (the constant
+// "pace"). The lag grows as time passes and shrinks as bytes arrive, but never drops below zero. It therefore
+// stays small on a fast enough link, and grows if somebody sends all but the last byte at once and then
+// waits.
 type bodies struct {
 	most int
 	now  func() time.Time

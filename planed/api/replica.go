@@ -13,14 +13,16 @@ import (
 var errCutOff = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy,
 	Message: "this replica of the plane cannot use its database", Hint: "run planed status on the host of the plane to see why"}}
 
-// unavailable reports whether the store gave no answer. Such an error says nothing about the caller.
+// unavailable reports whether err means that the store could not answer. Such an error does not imply that
+// the request was invalid.
 func unavailable(err error) bool {
 	return errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) || errors.Is(err, store.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// upToDate returns an error unless this replica knows enough to judge the request. A replica that would
-// refuse the gate token or the host name first reads whether another replica has made them valid.
+// upToDate returns an error if this replica's cached state is too stale to handle the request. If the gate
+// token or host name would be refused, upToDate reloads the state, because another replica may have just made
+// that value valid.
 func (a *API) upToDate(rt *Route, c *call) error {
 	switch {
 	case a.Member == nil:
@@ -41,7 +43,7 @@ func (a *API) upToDate(rt *Route, c *call) error {
 	return nil
 }
 
-// refresh waits until this replica knows the material of the other replicas.
+// refresh waits until this replica has loaded any material that other replicas have changed.
 func (a *API) refresh(c *call) error {
 	if a.Member == nil {
 		return nil
@@ -49,7 +51,7 @@ func (a *API) refresh(c *call) error {
 	return a.Member.Refresh(c.ctx())
 }
 
-// useNonce returns login.ErrNonce if any replica has accepted this use of a nonce before.
+// useNonce marks a signed nonce as used. It returns login.ErrNonce if any replica has already accepted it.
 func (a *API) useNonce(c *call, s login.Signed) error {
 	if err := a.nonces.Use(s); err != nil || a.Member == nil {
 		return err

@@ -233,8 +233,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	return doc, nil
 }
 
-// stragglers lists the machines that hold up the "narrow" step. It also lists those that would, had they not
-// been excluded with --leave.
+// stragglers lists the machines that hold up the "narrow" step. Machines that were excluded with --leave are
+// listed too, and marked as such.
 func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {

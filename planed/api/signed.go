@@ -97,8 +97,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, bad("%s", err)
 	}
 	if req.Action == wire.RotationStart {
-		// If a rotation is already running, the request only joins it and needs no
-		// check.
+		// If a rotation is already running, the request only joins it, so skip validating the new value.
 		s, err := a.Store.RotationState(c.ctx(), kind)
 		if err != nil {
 			return nil, err

@@ -19,7 +19,7 @@ type slots struct {
 	of map[string]*queue
 }
 
-// queue counts the requests of one account (see quota).
+// queue tracks the running and waiting requests of one session, token, key or person.
 type queue struct {
 	running chan struct{} // contains one element for each running request
 	all     int           // number of requests that run or wait
@@ -29,7 +29,7 @@ type queue struct {
 // request.
 const slotWait = 10 * time.Second
 
-// share is the maximum number of requests that an account (see quota) can run at once.
+// share is the limit on concurrent requests for one session, token, key or person.
 type share struct {
 	account string
 	most    int
@@ -48,8 +48,8 @@ func (a *API) shares(with secret.Digest, who store.Principal) []share {
 	return all
 }
 
-// enter waits until the request can run. If err is nil, the caller must call leave when the request
-// has ended.
+// enter waits until the request can run. On success, the caller must call the returned function when the
+// request has ended.
 func (s *slots) enter(ctx context.Context, shares []share) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, slotWait)
 	defer cancel()
@@ -88,8 +88,8 @@ func (s *slots) leave(shares []share) {
 	}
 }
 
-// quit removes a request from the queue of an account. If ran is true, it releases the request's slot. If no
-// request is left, quit also deletes the queue.
+// quit removes a request from its queue, and deletes the queue if it is now empty. If "ran" is true, quit
+// also releases the request's slot.
 func (s *slots) quit(sh share, ran bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

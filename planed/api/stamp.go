@@ -25,7 +25,7 @@ func (a *API) stampOf(now time.Time) *stamp {
 	return s
 }
 
-// appendTime appends now with millisecond precision. The time must fall within the stamp's second.
+// appendTime appends the given time with millisecond precision. It must fall within the cached second.
 func (s *stamp) appendTime(b []byte, now time.Time) []byte {
 	ms := now.Nanosecond() / 1e6
 	return append(append(b, s.second...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')

@@ -98,13 +98,12 @@ var errEmpty = errors.New("run planed gate new FILE to create a token")
 // Files holds the tokens that were read from the gate token files.
 type Files struct {
 	primary, secondary *token
-	// untidy is true if both files have the same value, as after a crash in Erase. The
-	// secondary file is then treated as empty, but must still be removed. It is also true if a
-	// replica has not written these tokens to its files.
+	// untidy is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
+	// files, or this replica has not yet written the current tokens to disk.
 	untidy bool
 }
 
-// Use is the result of judging a presented gate token.
+// Use describes the gate token that a request presented.
 type Use struct {
 	Version  int64 // 0: the plane has no gate token
 	Retiring bool  // the plane will soon refuse this version

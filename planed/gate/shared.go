@@ -13,17 +13,19 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// Shared is the gate material of one replica among several. The state of the rotation decides which
-// tokens exist, and the files follow it. Files change the state in only two cases: they contain a
-// version that the plane has never had, or a person rearranged the tokens in use and sent SIGHUP. An
-// outdated file therefore ends no rotation.
+// Shared keeps a replica's gate tokens in sync with the other replicas. Normally, the rotation state decides
+// which tokens exist, and the token files are rewritten to match. The files override the state in only two
+// cases: they contain a version that is new to the plane, or a person swapped or removed current tokens and
+// sent SIGHUP. An outdated file therefore cannot end a rotation.
 //
-// The replicas pass the values through a pool. A value is in the pool before its digest is in the state.
+// Replicas exchange tokens through a shared list, called the pool. A token is always added to the pool before
+// its digest is added to the state.
 type Shared struct {
 	Material
 	Store rotation.Store
 	Log   hclog.Logger
-	// Pool changes the pool atomically and returns it. change reports whether it changed anything.
+	// Pool updates the shared token list atomically and returns it. The callback reports whether it changed the
+	// list.
 	Pool func(ctx context.Context, change func(*[]wire.CredentialGate) bool) ([]wire.CredentialGate, error)
 }
 
@@ -54,7 +56,7 @@ func (g Shared) exchange(ctx context.Context, s rotation.State, add ...*token) (
 
 func kept(s rotation.State, t *token) bool { return slices.Contains(s.Kept(), t.holding()) }
 
-// arrange returns the files that the state asks for. ok is false if an accepted token is missing.
+// arrange picks the primary and secondary token for state s. ok is false if an accepted token is missing.
 func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
 	places := []**token{&f.primary, &f.secondary}
 	for _, h := range s.Kept() {
@@ -84,7 +86,8 @@ func (g *Gate) files() Files {
 	return g.held
 }
 
-// Load implements rotation.Material. For outdated files, it returns the tokens of the state.
+// Load implements rotation.Material. If the files are outdated, it returns the plane's current tokens
+// instead.
 func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
 	ctx := context.Background()
 	found, err := g.Read()
@@ -101,11 +104,12 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	}
 	use, held := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
-	// Files that this replica could not write differ anyway. If they have only the newest token, a person did that.
+	// If this replica could not write its files, a difference does not prove that a person edited them. In that
+	// case, assume an edit only if the files contain just the newest token.
 	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
 	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
 	switch current, ok := arrange(s, pool); {
-	case !ok: // no other replica has run since a restore or a migration, so these files decide
+	case !ok: // the pool is incomplete after a restore or a migration, so use the local files
 	case found.primary.version > s.High:
 		if retired {
 			use.secondary = nil
@@ -158,7 +162,7 @@ func (g Shared) Follow(ctx context.Context, s rotation.State) error {
 	return nil
 }
 
-// write replaces the files. After a crash in between, they are outdated but can be read.
+// write replaces the token files. A crash partway through leaves them outdated but readable.
 func (g Shared) write(f Files) error {
 	err := errors.Join(durable.Remove(g.secondary), durable.SweepFile(g.secondary), durable.SweepFile(g.primary))
 	if err == nil {

@@ -10,7 +10,7 @@ import (
 type Kind uint8
 
 const (
-	NoKind Kind = iota // in the field Toward: no person has requested another kind
+	NoKind Kind = iota // as a value of Keys.Toward, means that no switch was requested
 	Bearer
 	MutualTLS
 )

@@ -8,7 +8,7 @@
 // therefore stores nothing when it issues one, and a million requests fill no
 // table. A nonce is valid for two minutes and for one signature. The key of the hash is
 // in memory only, so a restart invalidates all nonces. Replicas share the key, and record each
-// use in their store.
+// used nonce in the database.
 //
 // # Strangers
 //
@@ -78,7 +78,7 @@ type Verifier struct {
 	// the only one.
 	URLs func() []string
 	Now  func() time.Time
-	// Key is the key of the nonces. nil means a random one.
+	// Key is the HMAC key that authenticates nonces. If it is nil, the Verifier generates a random key.
 	Key *[32]byte
 
 	once sync.Once
@@ -148,7 +148,7 @@ func (s *Signed) use() use {
 	return use(sum[:16])
 }
 
-// ID identifies this use of the nonce by this key, until the nonce expires.
+// ID returns an identifier for this key's use of the nonce, and the time at which the nonce expires.
 func (s *Signed) ID() (id []byte, expires time.Time) {
 	use := s.use()
 	sum := sha256.Sum256(append(use[:], s.Fingerprint...))
@@ -305,7 +305,7 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 		return head, expires, ErrNonce
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(nonce)
-	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.mac(raw[:24])) { // the decoder skips line breaks
+	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.mac(raw[:24])) { // check the length again, because the decoder skips line breaks
 		return head, expires, ErrNonce
 	}
 	copy(head[:], raw)

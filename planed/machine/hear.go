@@ -28,7 +28,7 @@ type Check struct {
 	Presented Proof
 	Mark      wire.CheckHeader
 	Digest    [16]byte // digest of the exact bytes of the body
-	Given     [16]byte // the new mark, which the answer contains
+	Given     [16]byte // the new mark that the plane sends in its answer (see Lines)
 	At        time.Time
 	// Two is true if two machines present this identity (see Lines). Late is true if a newer check of the same
 	// run was accepted before (see Sequence). The store sets both fields. It keeps Lines and Sequence in
@@ -53,8 +53,8 @@ type Heard struct {
 	Events   []audit.Event
 }
 
-// Hear applies a check. A late check only counts as a use of the credential and as
-// evidence of a clone. It changes nothing else (R12).
+// Hear applies a check to the row. For a late check, it records only the use of the credential and any
+// evidence of a clone (R12).
 func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	standing, events, changed := r.Use(c.Presented, c.At)
 	h := Heard{Standing: standing, Events: events, Changed: changed}
@@ -70,7 +70,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	}
 	same := r.Told.Instance == c.Mark.Instance && r.Told.Digest == c.Digest && r.Told.Said != ""
 	if r.Told.Instance != c.Mark.Instance {
-		r.Told.Stale = !r.Told.ProbedAt.IsZero() // a new run of agentd is not ready before its own probes say so (R15)
+		r.Told.Stale = !r.Told.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
 	r.Told.Instance, r.Told.Seq = c.Mark.Instance, c.Mark.Seq
 	r.LastCheck = c.At

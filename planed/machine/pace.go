@@ -2,28 +2,30 @@ package machine
 
 import "time"
 
-// Pace is the part of a Policy that changes while the plane runs. Package pace computes it. A Pace is never
-// modified after it was published.
+// Pace holds the current check interval and the related corrections to presence. A pace.Pacer recomputes it
+// while the plane runs. A published Pace is immutable.
 type Pace struct {
 	Interval time.Duration // the interval that this plane sends to machines
-	Longest  time.Duration // the longest interval that a machine may still follow
-	// Lapsed keeps absent machines absent when the presence limit grows. It covers the machines whose last
-	// check is before Lapsed.Check. The limit grew at Lapsed.At.
+	Longest  time.Duration // the longest interval that a machine may still be using
+	// Lapsed keeps absent machines absent when Policy.Silence grows. Lapsed.At is when it grew. Machines that
+	// last checked before Lapsed.Check were already absent then.
 	Lapsed Cutoff
-	// Spared keeps present machines present while the plane refuses checks. It covers the machines whose last
-	// check is not before Spared.Check. Their silence counts from Spared.At, the time of the latest refusal.
+	// Spared keeps machines present while an overloaded plane refuses their checks. It applies to machines that
+	// last checked at or after Spared.Check. Their silence is measured from Spared.At, the time of the latest
+	// refusal.
 	Spared Cutoff
 }
 
-// Cutoff divides the machines by the time of their last check. The zero Cutoff covers no machine.
+// Cutoff splits the machines into two groups by the time of their last check. The zero value has no effect.
 type Cutoff struct {
 	Check time.Time `json:"check"`
 	At    time.Time `json:"at"`
 }
 
-// adjust corrects the time at which a machine becomes absent.
+// adjust applies p.Lapsed and p.Spared to "end", the time at which a machine would otherwise become absent.
 func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time {
-	// Lapsed.At is in the future if the clock was set back. Lapsed.Check would then cover fresh checks.
+	// Ignore p.Lapsed if it lies in the future. The clock was then set back, and even new checks would look too
+	// old.
 	if last.Before(p.Lapsed.Check) && now.After(p.Lapsed.At) {
 		if end.After(p.Lapsed.At) {
 			return p.Lapsed.At
@@ -52,8 +54,8 @@ func (p Policy) Current() time.Duration {
 	return p.Interval
 }
 
-// Longest returns the longest interval that a machine may still follow. It exceeds Current after the interval
-// has shrunk, because a machine learns the new interval only at its next check.
+// Longest returns the longest interval that a machine may still be using. It exceeds Current after the
+// interval has shrunk, because a machine learns the new interval only at its next check.
 func (p Policy) Longest() time.Duration {
 	if pace := p.pace(); pace != nil {
 		return pace.Longest

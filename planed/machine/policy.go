@@ -12,9 +12,10 @@ const Floor = 10 * time.Second
 
 // Policy determines how often machines check, and after how much silence they count as absent.
 type Policy struct {
-	Interval  time.Duration // the configured interval; see Current
+	Interval  time.Duration // the configured interval; Current returns the effective one
 	TestFloor time.Duration // replaces Floor in test labs; otherwise zero
-	// Live holds the current pace for all copies of the policy. If Live is nil, the interval is fixed.
+	// Live holds the current interval, and is shared by all copies of the policy. If Live is nil, the interval
+	// is fixed.
 	Live *atomic.Pointer[Pace]
 }
 

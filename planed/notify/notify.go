@@ -12,8 +12,8 @@
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
 //     one round, but it loses none.
-//   - Among several replicas, only the one with the Duty sends. It saves its state in the store instead of
-//     the file, and the next holder continues from there.
+//   - Among several replicas, only the leader sends (see Duty). It saves its state in the store instead of
+//     the file, and the next leader continues from there.
 //
 // The package must not know HTTP or how a message reaches a person.
 package notify
@@ -43,7 +43,7 @@ type Store interface {
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
 
-// Duty chooses the replica that sends notifications, and keeps its state. See replica.Duty.
+// Duty elects the replica that sends notifications, and stores the Notifier's state. See replica.Duty.
 type Duty interface {
 	Hold(ctx context.Context) (term int64)
 	Load(ctx context.Context) ([]byte, error)
@@ -66,8 +66,8 @@ type Notifier struct {
 	Config
 	failure atomic.Pointer[string]
 	state   state
-	term    int64                    // of the Duty, when state was loaded
-	changed bool                     // state differs from the file
+	term    int64                    // the result of Duty.Hold when the state was loaded
+	changed bool                     // the state has unsaved changes
 	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
 }
 

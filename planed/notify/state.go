@@ -36,8 +36,8 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 	return term != 0
 }
 
-// load reads the state from the Duty, or else from the file. Without a usable state, the Notifier reports all
-// current conditions, but skips orders that have already ended.
+// load reads the saved state. A replica tries the database first, and then Config.File. Without a usable
+// state, the Notifier reports all current conditions, but skips orders that have already ended.
 func (n *Notifier) load(ctx context.Context) error {
 	var b []byte
 	last, err := n.Store.AuditHead(ctx)
@@ -68,14 +68,14 @@ func (n *Notifier) load(ctx context.Context) error {
 	return nil
 }
 
-// save writes the file if the state has changed. After a failure, the next round tries again.
+// save stores the state if it has changed. After a failure, the next round tries again.
 func (n *Notifier) save() {
 	if !n.changed {
 		return
 	}
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Duty != nil {
-		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // also while the plane stops
+		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
 			os.Remove(n.File) // after a restore, the outdated file would repeat old events
 		}
 	} else if err == nil {

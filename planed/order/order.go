@@ -36,7 +36,7 @@ const (
 	// retryAfter is how long the plane holds back an order after the machine has returned it. Meanwhile,
 	// the machine gets other orders.
 	retryAfter = 30 * time.Second
-	// Every is how often a machine asks for orders if no check announces one.
+	// Every is how often a machine polls for orders when the plane has not announced any.
 	Every = 15 * time.Minute
 )
 

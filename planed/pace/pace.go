@@ -1,18 +1,21 @@
-// Package pace lets the check interval grow with the fleet, and keeps presence true meanwhile (R9, R19).
+// Package pace adapts the check interval to the size of the fleet, and keeps the presence of machines correct
+// while the interval changes (R9, R19). The presence limit is how long a machine can be silent before it is
+// considered absent.
 //
-// The invariant: a machine that follows the plane's answers does not become absent, and only a check makes an
-// absent machine present. These events could break it:
+// The invariant: a machine that checks as often as the plane asks never becomes absent, and only a check
+// makes an absent machine present. These events could break the invariant:
 //
-//   - The interval shrinks while machines sleep on the longer one. A plane therefore records an interval before
-//     it sends it. The presence limit follows the longest recorded interval. An interval stays recorded for its
-//     own presence limit after the last plane has stopped sending it.
-//   - The interval grows, and the longer limit covers machines that were absent. See machine.Pace.Lapsed.
-//   - The plane refuses checks, often before it knows who sent them. A refusal therefore counts as an outage
-//     for all machines that were present. See machine.Pace.Spared.
-//   - The plane restarts, or replicas have different settings. The record is durable, and replicas share it.
-//   - The record cannot be written. The plane then continues with its copy, and the interval does not grow.
+//   - The interval shrinks while machines are still waiting out the old one. The plane therefore records each
+//     interval before sending it, and derives the presence limit from the longest recorded interval. Once no
+//     replica sends an interval any more, it stays recorded until its presence limit has passed.
+//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.Lapsed.
+//   - An overloaded plane refuses checks, often before it knows who sent them. A refusal is therefore treated
+//     as an outage that affects all present machines. See machine.Pace.Spared.
+//   - The plane restarts, or replicas have different settings. The record of intervals is therefore durable
+//     and shared between replicas.
+//   - The record cannot be written. The plane then uses its copy in memory, and the interval does not grow.
 //
-// The package must not know HTTP or a kind of store.
+// The package must not know about HTTP or any particular store implementation.
 package pace
 
 import (
@@ -30,7 +33,7 @@ import (
 // DefaultRate is the default target, in checks per second.
 const DefaultRate = 1000
 
-// stepFor limits the time that one step waits for the record.
+// stepFor is the timeout for updating the stored record.
 const stepFor = 5 * time.Second
 
 // Fleet is what a Pacer needs from the store.
@@ -39,15 +42,15 @@ type Fleet interface {
 	Epoch() machine.Epoch
 }
 
-// Update replaces the stored record atomically with the result of change. The record is empty at first.
-// Update may call change several times. It need not write an unchanged record.
+// Update atomically replaces the stored record with the callback's result. The record is initially empty.
+// Update may run the callback several times, and may skip the write if nothing changed.
 type Update func(ctx context.Context, change func(old []byte) ([]byte, error)) error
 
-// Pacer publishes the current machine.Pace in Policy.Live.
+// Pacer computes the check interval and publishes it in Policy.Live.
 type Pacer struct {
 	Policy machine.Policy
-	Rate   int           // target for all replicas together, in checks per second; 0 keeps Policy.Interval
-	Most   time.Duration // the interval does not grow beyond Most
+	Rate   int           // target checks per second across all replicas; 0 disables growth
+	Most   time.Duration // upper limit for the growth of the interval
 	Fleet  Fleet
 	Update Update
 	Now    func() time.Time
@@ -56,15 +59,15 @@ type Pacer struct {
 	refused atomic.Bool
 	last    record    // the record after the last step
 	unsaved bool      // the last step could not update the stored record
-	owed    bool      // the stored record lacks a refusal
+	owed    bool      // a refused check has yet to be saved in the record
 	stepped time.Time // time of the last step
 }
 
 // Refused notes that the plane has refused a machine for lack of capacity. It is safe for concurrent use.
 func (p *Pacer) Refused() { p.refused.Store(true) }
 
-// wanted returns the interval for n machines. A grown interval is a multiple of the floor, so that it does
-// not change with each admission.
+// wanted returns the check interval for n machines. The interval grows in multiples of Policy.MinGap, so that
+// it does not change with every new machine.
 func (p *Pacer) wanted(n int) time.Duration {
 	if p.Rate == 0 || float64(n) <= float64(p.Rate)*p.Policy.Interval.Seconds() {
 		return p.Policy.Interval
@@ -88,18 +91,18 @@ func (p *Pacer) Run(ctx context.Context) {
 	}
 }
 
-// Step updates the record and publishes the pace. Call it once before the plane serves.
+// Step updates the record and publishes the result in Policy.Live. Call it once before the plane serves.
 func (p *Pacer) Step(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, stepFor)
 	defer cancel()
 	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
 	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
-	// A store that has lost its database assumes an outage that ends now. That keeps machines present here,
-	// but it must not enter the record, because other replicas may have served all along.
+	// While the database is unreachable, the store reports an outage that lasts until now. This keeps machines
+	// present on this replica. Do not record that outage, because other replicas may have kept serving.
 	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
 		return
 	}
-	if f.refused = p.refused.Swap(false); f.refused { // takes effect at once, because the write can be slow
+	if f.refused = p.refused.Swap(false); f.refused { // publish the refusal now, because saving can be slow
 		p.Policy.Live.Store(p.last.after(f).pace(was))
 	}
 	f.interval, p.stepped, p.owed = p.wanted(n), now, p.owed || f.refused

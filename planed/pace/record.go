@@ -12,12 +12,13 @@ import (
 
 const (
 	maxRecord = 64 << 10 // bytes
-	// maxSpared limits for how many presence limits refusals keep a silent machine present. Without it, one
-	// refusal a minute would hide dead machines forever. A live machine tries at least 15 times in this period.
+	// maxSpared is how long overload can keep a silent machine present, as a multiple of the presence limit.
+	// Without this cap, one refused check a minute would hide dead machines forever. A live machine tries at
+	// least 15 times in this period.
 	maxSpared = 10
 )
 
-// record is what planes remember about the pace. It does not change while the fleet is steady.
+// record is the persistent state of a Pacer. It does not change while the fleet is steady.
 type record struct {
 	Sent   []sent         `json:"sent"`
 	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
@@ -27,10 +28,10 @@ type record struct {
 	Down time.Duration `json:"down_ns,omitzero"`
 }
 
-// sent is an interval that machines may follow.
+// sent is a check interval that the plane has sent and that machines may still be using.
 type sent struct {
 	Interval time.Duration `json:"interval_ns"`
-	// Ended is set by a plane that sends another interval. A replica that still sends this one clears Ended.
+	// Ended is when a replica switched to another interval. Any replica that still sends Interval resets it.
 	Ended time.Time `json:"ended,omitzero"`
 }
 
@@ -86,7 +87,8 @@ func (r record) after(f facts) record {
 	silence := f.policy.SilenceAt(r.longest())
 	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
 
-	// A start counts as a refusal. Machines then stay present even if the plane stops again before they check.
+	// Treat a start of the plane like a refused check. Machines then stay present even if the plane stops again
+	// before their next check.
 	if f.epoch.Opened.After(r.Opened) {
 		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
 			r.Down += max(0, f.epoch.Opened.Sub(up))
@@ -115,7 +117,7 @@ func (r record) after(f facts) record {
 			s = sent{min(s.Interval, wire.MaxInterval), f.now} // no machine waits longer
 		}
 		since := s.Ended
-		if r.Spared.Check.Before(s.Ended) { // a spared machine may not have learned the new interval
+		if r.Spared.Check.Before(s.Ended) { // a refused machine may not know the new interval yet
 			since = later(since, r.Spared.At)
 		}
 		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })

@@ -24,10 +24,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// ErrForeign is the error for a record that this replica's key does not open.
-var ErrForeign = errors.New("the database belongs to another plane, or its replicas have another " + datadir.FileReplicaKey)
+// ErrForeign means that this replica's key cannot decrypt a record.
+var ErrForeign = errors.New("the database belongs to another plane, or its replicas use a different " + datadir.FileReplicaKey)
 
-// Board reads and writes the sealed records of a plane. It is safe for concurrent use.
+// Board reads and writes the encrypted records that replicas share. It is safe for concurrent use.
 type Board struct {
 	store store.Replicas
 	key   secret.Text
@@ -85,7 +85,7 @@ func (b *Board) open(r store.Record) ([]byte, error) {
 	return nil, ErrForeign
 }
 
-// read returns a record with its value opened. A missing record has no value.
+// read returns a record with its value decrypted. If the record does not exist, the value is nil.
 func (b *Board) read(ctx context.Context, name string) (store.Record, error) {
 	found, err := b.store.Shared(ctx, name)
 	for _, r := range found {
@@ -97,7 +97,7 @@ func (b *Board) read(ctx context.Context, name string) (store.Record, error) {
 	return store.Record{Name: name}, err
 }
 
-// write seals and writes a record. The seal covers the name, so records cannot be swapped.
+// write encrypts and stores a record. The name is authenticated too, so records cannot be swapped.
 func (b *Board) write(ctx context.Context, r store.Record) error {
 	nonce := make([]byte, b.aead.NonceSize())
 	rand.Read(nonce)
@@ -105,8 +105,8 @@ func (b *Board) write(ctx context.Context, r store.Record) error {
 	return b.store.Share(ctx, r)
 }
 
-// Update changes a record atomically, and returns the result. change reports whether it has changed
-// the value. It is called again if another replica wrote first.
+// Update changes a record atomically and returns the new value. The callback reports whether it changed the
+// value. If another replica writes first, Update runs the callback again.
 func Update[T any](ctx context.Context, b *Board, name string, change func(*T) bool) (T, error) {
 	for {
 		var v T
@@ -126,7 +126,7 @@ func Update[T any](ctx context.Context, b *Board, name string, change func(*T) b
 	}
 }
 
-// FirstUse records the use of a nonce, and reports whether no replica has recorded it before.
+// FirstUse records the use of a nonce, and reports whether this is its first use on any replica.
 func (b *Board) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
 	const skew = 5 * time.Minute // a replica with a slow clock accepts the nonce for longer
 	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})

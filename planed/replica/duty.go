@@ -8,13 +8,14 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Duty is work that one replica does for all. A replica keeps the duty until it stops or falls silent. It
-// may not notice the loss at once, so it calls Hold before each step. Only one goroutine may use a Duty.
+// Duty elects one replica as the leader for a task, such as sending notifications. The replica stays leader
+// until it shuts down or stops reporting. It may be replaced without noticing, so it calls Hold before each
+// step of the task. A Duty is not safe for concurrent use.
 type Duty struct {
 	Member *Member
 	Name   string
 
-	term int64 // in which this replica last held the duty
+	term int64 // the latest term in which this replica was the leader
 }
 
 type holder struct {
@@ -22,8 +23,8 @@ type holder struct {
 	Term    int64  `json:"term"`
 }
 
-// Hold takes the duty if it is free. It returns 0 if this replica does not have the duty, or cannot
-// tell. Otherwise, the result changes whenever another replica had the duty in between.
+// Hold makes this replica the leader if there is no live leader. It returns the term, a number that grows
+// with each change of leader. It returns 0 if another replica leads or the leader is unknown.
 func (d *Duty) Hold(ctx context.Context) (term int64) {
 	me := d.Member.Replicas()[0]
 	if me.State != admin.ReplicaServing {
@@ -43,20 +44,20 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 	return h.Term
 }
 
-// alive reports whether a process may still serve. It reads the reports again, because the process can
-// be newer than the last round.
+// alive reports whether a process may still be serving. It reloads the status reports, because the process
+// may have started after they were last read.
 func (d *Duty) alive(ctx context.Context, holder string) bool {
 	reports, _, err := d.Member.reports(ctx)
 	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return process(r) == holder && r.State == admin.ReplicaServing })
 }
 
-// Load returns the notes that the holders of the duty have saved, or nil.
+// Load returns the progress that a leader last saved, or nil.
 func (d *Duty) Load(ctx context.Context) ([]byte, error) {
 	r, err := d.Member.Board.read(ctx, "notes/"+d.Name)
 	return r.Value, err
 }
 
-// Save replaces the notes, if this replica has held the duty without a break since the given term.
+// Save stores the progress of the task. It fails unless this replica is still the leader in the given term.
 func (d *Duty) Save(ctx context.Context, term int64, notes []byte) error {
 	r, err := d.Member.Board.read(ctx, "notes/"+d.Name)
 	if err != nil {

@@ -25,13 +25,18 @@ import (
 
 const recordFiles = "files"
 
-// Files keeps plane.json and the files of the certificate authority equal on all replicas.
+// Files keeps plane.json and the CA files identical on all replicas.
 //
-// The record has the current files. Each directory notes which edition of them it last had. A directory
-// that differs from the record replaces the record in two cases: it had the current edition and was then
-// changed, or it had a later edition than a restored database has. A change that brings back a former
-// content does not count, because an old deployment looks like that. In all other cases, the directory
-// takes the files of the record. It notes the edition last, so the next start repeats interrupted work.
+// A shared record in the database holds the current files. Each version of this set of files is called an
+// edition, and each data directory remembers the last edition that it had. Local files that differ from the
+// record are published in two cases:
+//
+//   - The directory had the current edition and was then changed. Reverting a file to earlier content does
+//     not qualify, because that looks the same as an old deployment.
+//   - The directory has a newer edition than the record, because the database was restored from a backup.
+//
+// In all other cases, the shared files overwrite the local ones. The edition is saved last, so an interrupted
+// update is repeated at the next start.
 type Files struct {
 	Board *Board
 	Dir   string
@@ -40,7 +45,7 @@ type Files struct {
 	Taken func()
 
 	mu     sync.Mutex
-	agreed contents // the last files that both Dir and the record had; nil while they must be compared
+	agreed contents // the files as of the last sync; nil forces a new comparison
 }
 
 // contents maps the name of each existing file to its content.
@@ -62,7 +67,7 @@ func (c contents) digest() string {
 type filesRecord struct {
 	Edition edition  `json:"edition"`
 	Current contents `json:"current"`
-	Known   []string `json:"known"` // see contentID
+	Known   []string `json:"known"` // the contentID of every file version published so far
 }
 
 func contentID(name string, content []byte) string {
@@ -73,8 +78,8 @@ func (r *filesRecord) knows(name string, content []byte) bool {
 	return slices.Contains(r.Known, contentID(name, content))
 }
 
-// revertedBy reports whether a local file has a former content. FileRoots is exempt, so that a person can
-// always withdraw trust.
+// revertedBy reports whether a local file was reverted to earlier content. FileRoots is exempt, so that a
+// person can always remove a trusted root.
 func (r *filesRecord) revertedBy(local contents) bool {
 	for name, b := range local {
 		if name != datadir.FileRoots && !bytes.Equal(b, r.Current[name]) && (r.knows(name, b) || precedes(b, r.Current[name])) {
@@ -84,8 +89,8 @@ func (r *filesRecord) revertedBy(local contents) bool {
 	return false
 }
 
-// precedes reports whether a certificate or a plane.json shows by itself that it is older than the current
-// one. After a restore, the record no longer knows the former contents.
+// precedes reports whether a local certificate or plane.json is older than the current one, judging only by
+// their contents. This matters after a restore, which loses the list of earlier versions.
 func precedes(local, current []byte) bool {
 	if a, err := ca.DecodeCert(local); err == nil {
 		b, err := ca.DecodeCert(current)
@@ -95,7 +100,7 @@ func precedes(local, current []byte) bool {
 	return json.Unmarshal(local, &a) == nil && json.Unmarshal(current, &b) == nil && slices.Contains(b.Former, a.URL) && !slices.Contains(a.Former, b.URL)
 }
 
-// Follow takes the files if another replica has changed them.
+// Follow updates the local files if another replica has published a change.
 func (f *Files) Follow(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -106,16 +111,16 @@ func (f *Files) Follow(ctx context.Context) error {
 	return f.compare(ctx, false)
 }
 
-// Offer gives the files in the directory to all replicas, or replaces them if they are outdated. Call
-// it at the start, and after a person has changed them.
+// Offer publishes the local files to all replicas. If the files are outdated, it overwrites them instead.
+// Call it at startup and after a person has changed a file.
 func (f *Files) Offer(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.compare(ctx, false)
 }
 
-// compare makes the directory and the record equal. rotated says that a rotation has just changed the
-// files. Only a rotation can bring a former content back.
+// compare synchronizes the directory with the shared record. "rotated" is true if a rotation has just changed
+// the files. Only a rotation may revert a file to earlier content.
 func (f *Files) compare(ctx context.Context, rotated bool) error {
 	local := contents{}
 	for _, name := range datadir.SharedFiles {
@@ -128,7 +133,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	var had edition
 	note := filepath.Join(f.Dir, datadir.FileEdition)
 	if b, err := durable.ReadPrivate(note, 1<<10); err != nil || json.Unmarshal(b, &had) != nil {
-		had = edition{} // the directory then takes the files
+		had = edition{} // treat the directory as outdated
 	}
 	var unusable error
 	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(r *filesRecord) bool {
@@ -160,10 +165,10 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	}
 	if !local.equal(r.Current) {
 		if had == r.Edition {
-			f.Log.Warn("files in the data directory were set back or damaged; replacing them with the files of the plane")
+			f.Log.Warn("files in the data directory were reverted or damaged; restoring them from the database")
 		}
 		if err := f.take(&r, local); err != nil {
-			return fmt.Errorf("cannot take the files of the other replicas: %w", err)
+			return fmt.Errorf("cannot update the shared files in the data directory: %w", err)
 		}
 	}
 	if had != r.Edition {
@@ -184,7 +189,8 @@ func (f *Files) usable() error {
 	return err
 }
 
-// take writes the files of the record. It keeps a copy of each content that the plane never had.
+// take writes the shared files to the directory. If a local file has content that was never published, take
+// first saves it as NAME.replaced.
 func (f *Files) take(r *filesRecord, local contents) (err error) {
 	for _, name := range datadir.SharedFiles {
 		path, old, current := filepath.Join(f.Dir, name), local[name], r.Current[name]
@@ -192,7 +198,7 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 			continue
 		}
 		if old != nil && !r.knows(name, old) {
-			f.Log.Warn("a changed file does not fit the files of the other replicas", "kept_as", path+".replaced")
+			f.Log.Warn("replacing a locally changed file with the version that the other replicas use", "kept_as", path+".replaced")
 			if err := durable.WriteFile(path+".replaced", old, 0o600); err != nil {
 				return err
 			}
@@ -208,7 +214,7 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 		if err != nil {
 			return err
 		}
-		f.Log.Info("took a file from the other replicas", "file", name)
+		f.Log.Info("updated a shared file from the database", "file", name)
 	}
 	if f.Taken != nil {
 		f.Taken()
@@ -216,7 +222,7 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 	return nil
 }
 
-// Material returns a material that is kept in these files, for the use by a replica.
+// Material wraps a material that is stored in the shared files, so that it stays in sync across replicas.
 func (f *Files) Material(m rotation.Material) rotation.Material { return material{m, f} }
 
 type material struct {
@@ -224,7 +230,7 @@ type material struct {
 	files *Files
 }
 
-// Load first takes the current files, so that the engine never adopts an outdated one.
+// Load first updates the local files, so that the rotation engine never adopts an outdated value.
 func (m material) Load() (rotation.Holding, *rotation.Holding, func(), error) {
 	if err := m.files.Follow(context.Background()); err != nil {
 		return rotation.Holding{}, nil, nil, err
@@ -241,7 +247,7 @@ func (m material) Follow(ctx context.Context, s rotation.State) error {
 	return err
 }
 
-// Erase shares the changed files, so the record has them before the rotation ends.
+// Erase also publishes the changed files, so that they are in the database before the rotation ends.
 func (m material) Erase(keep int64) error {
 	m.files.mu.Lock()
 	defer m.files.mu.Unlock()

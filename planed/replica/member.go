@@ -20,29 +20,30 @@ import (
 
 const (
 	roundEvery = time.Second
-	roundGap   = 50 * time.Millisecond // limits the reads that strangers can cause through Refresh
-	trustFor   = 10 * time.Second      // how long a replica serves after its last good round
+	roundGap   = 50 * time.Millisecond // pause between rounds, so strangers cannot flood the store via Refresh
+	trustFor   = 10 * time.Second      // how long a replica keeps serving after its last successful round
 	listedFor  = time.Hour             // how long the status lists a replica that no longer reports
 
 	prefixReplica = "replica/"
 )
 
-// Member is one running replica. In rounds, it catches up with the store and reports about itself.
+// Member is one running replica. It works in rounds: each round loads changes from the store and publishes
+// the replica's status report.
 type Member struct {
 	Board *Board
 	Log   hclog.Logger
-	// CatchUp brings the memory of the replica up to date with the store.
+	// CatchUp reloads the replica's cached state from the store.
 	CatchUp func(context.Context) error
 	// Describe returns the report of this replica, without State and ReportedAt.
 	Describe func() admin.Replica
 
 	kick     chan struct{}
-	reported atomic.Pointer[time.Time] // start of the last round that reported
+	reported atomic.Pointer[time.Time] // start time of the last round that published a report
 
 	mu      sync.Mutex
-	next    *round          // has not begun yet
-	failure error           // of the last round
-	others  []admin.Replica // as last read
+	next    *round          // the upcoming round, which Refresh waits for
+	failure error           // error of the last round, or nil
+	others  []admin.Replica // cached reports of the other replicas
 	twin    time.Time       // when another process last reported under this replica's name
 }
 
@@ -98,7 +99,7 @@ func (m *Member) round(running context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && m.failure == nil && running.Err() == nil {
-		m.Log.Error("this replica cannot keep up with the database", "error", err.Error())
+		m.Log.Error("this replica cannot synchronize with the database", "error", err.Error())
 	} else if err == nil && m.failure != nil {
 		m.Log.Info("this replica is up to date again")
 	}
@@ -106,7 +107,7 @@ func (m *Member) round(running context.Context) error {
 	return err
 }
 
-// reports returns the last report of each replica, and the revisions of their records by name.
+// reports returns the latest report of each replica, and a map from replica name to record revision.
 func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
 	records, err := m.Board.store.Shared(ctx, prefixReplica)
 	revisions = map[string]int64{}
@@ -124,7 +125,7 @@ func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions ma
 	return all, revisions, err
 }
 
-// report reads the reports of the other replicas, and writes that of this one.
+// report reads the other replicas' status reports and publishes this replica's own.
 func (m *Member) report(ctx context.Context, state string) error {
 	all, revisions, err := m.reports(ctx)
 	if err != nil {
@@ -145,7 +146,7 @@ func (m *Member) report(ctx context.Context, state string) error {
 	return m.Board.write(ctx, mine)
 }
 
-// process identifies one run of a replica.
+// process returns an ID for a replica's process. The ID changes when the replica restarts.
 func process(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedAt.UnixMilli()) }
 
 func (m *Member) self(state string) admin.Replica {
@@ -186,7 +187,7 @@ func (m *Member) Refresh(ctx context.Context) (err error) {
 	return nil
 }
 
-// Replicas returns this replica, and then the others by name, as last read.
+// Replicas returns this replica's status, followed by the cached reports of the others, sorted by name.
 func (m *Member) Replicas() []admin.Replica {
 	me := m.self(admin.ReplicaServing)
 	me.Self, me.ReportedAt.Time = true, *m.reported.Load()

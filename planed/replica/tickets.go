@@ -11,8 +11,8 @@ import (
 // ticketPeriod is how long one key encrypts new session tickets. It decrypts them for another period.
 const ticketPeriod = 12 * time.Hour
 
-// Tickets lets a client resume on one replica a TLS session that began on another. The keys are
-// random, and old ones are removed.
+// Tickets shares TLS session ticket keys, so that a client can resume its session on any replica. The keys
+// are random, and old ones are removed.
 type Tickets struct {
 	keys   tls.Config // holds only the keys
 	period int64
@@ -24,8 +24,8 @@ func (t *Tickets) Use(c *tls.Config) {
 	c.WrapSession, c.UnwrapSession = t.keys.EncryptTicket, t.keys.DecryptTicket
 }
 
-// Rotate changes the keys if a new period has begun. The key of the next period is accepted early, because
-// the replicas do not change at the same instant. Calls must not overlap.
+// Rotate changes the keys if a new period has begun. The next period's key is accepted early, because the
+// replicas do not all switch keys at the same instant. Calls must not overlap.
 func (t *Tickets) Rotate(ctx context.Context, b *Board, now time.Time) error {
 	period := now.UnixNano() / int64(ticketPeriod)
 	if period == t.period {

@@ -66,8 +66,8 @@ type Store interface {
 	Tally(ctx context.Context, kind string, moved func(version int64) bool, leave []string) (Tally, error)
 	// Callers returns the uses of the retiring version by unknown callers, grouped by path.
 	Callers(ctx context.Context, kind string) ([]Caller, error)
-	// Behind returns the sorted IDs of up to "limit" machines that are not on the target version yet. See
-	// Tally for "moved".
+	// Behind returns the sorted IDs of up to "limit" machines that are not on the target version yet. The
+	// callback "moved" works as in Tally.
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	Report(ctx context.Context, r Replica) error
 	Replicas(ctx context.Context, kind string, since time.Time) ([]Replica, error)
@@ -110,8 +110,8 @@ type Engine struct {
 	kick chan struct{}
 
 	pass     sync.Mutex // held while the Material is in use
-	proved   time.Time  // StartedAt of the rotation in which this plane last verified that it refuses the retired value
-	turned   bool       // value of Run.Back when proved was set
+	proved   time.Time  // start time of the last rotation for which Material.Prove succeeded
+	turned   bool       // value of Run.Back when Material.Prove last succeeded
 	reported time.Time
 
 	mu       sync.Mutex
@@ -270,7 +270,7 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	e.waiting = s.WaitsFor(f, e.Now())
 	e.mu.Unlock()
 	step, back, proved := s.Run.Step, s.Run.Back, s.Run.ProvedAt
-	run := s.Run // after a time-out, the function below can run while s is overwritten
+	run := s.Run // copied, because after a timeout the callback may still run while s is overwritten
 	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
 		// If the state has changed since the facts were gathered, do nothing.
 		if !now.Running() || !now.Run.StartedAt.Equal(run.StartedAt) || now.Run.Step != step || now.Run.Back != back ||

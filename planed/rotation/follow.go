@@ -13,7 +13,7 @@ import (
 
 // Follower is a Material that gets values from other replicas.
 type Follower interface {
-	// Follow brings the values of the state to this host. The engine calls it before each Apply.
+	// Follow fetches the values that the state requires. The engine calls it before each Apply.
 	Follow(context.Context, State) error
 }
 
@@ -47,7 +47,7 @@ func (s *State) position() position {
 // errMoved means that another replica changed the state while this one read its files.
 var errMoved = errors.New("the rotation has moved on")
 
-// apply makes this replica act on a state. The caller holds e.pass.
+// apply makes this replica accept the versions that s allows, and returns them. The caller holds e.pass.
 func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err error) {
 	if f, ok := e.Material.(Follower); ok {
 		if err := f.Follow(ctx, s); err != nil {
@@ -76,7 +76,7 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 	e.pass.Lock()
 	defer e.pass.Unlock()
 	defer e.Kick()
-	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // a pass may have applied a later state
+	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // reread, because Pass may have applied a newer state
 		_, err = e.apply(ctx, s)
 	}
 	return err
@@ -111,7 +111,7 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	return "the old version to be unused for " + f.Flat.String() + ", so far " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
 }
 
-// Hear sets the facts that come from the reports of the live replicas about a run.
+// Hear fills in Ready, Proved, Erased and Late from the reports of the live replicas.
 func (f *Facts) Hear(run *Run, replicas []Replica) {
 	f.Ready, f.Proved, f.Erased = len(replicas) > 0, len(replicas) > 0, len(replicas) > 0
 	for _, r := range replicas {

@@ -289,9 +289,8 @@ func (s *State) known(h Holding) error {
 	return &RetiredError{s.Kind, h.Version, false}
 }
 
-// Skip makes the next version higher than one that a machine has reported. If the store was restored
-// from a backup, machines can have a higher version than the store knows. Those machines would refuse a
-// lower version.
+// Skip ensures that the next version is higher than the one a machine has reported. After a restore from a
+// backup, machines can be ahead of the store, and they would refuse a lower version.
 func (s *State) Skip(reported int64) { s.High = max(s.High, reported) }
 
 // Begin is a request to start a rotation.
@@ -452,7 +451,7 @@ type Facts struct {
 	Missed []string // machines and paths that prevent narrowing, at most MaxNamed
 	Proved bool     // every live replica has verified that it refuses the retired value
 	Erased bool     // no live replica has the retired value on its host
-	Late   []string // the replicas that widen or narrow waits for, if the plane has several
+	Late   []string // replicas that hold up the current step; empty if there is only one replica
 }
 
 // Quiet returns the start of the current period without uses of the retiring value.

@@ -42,7 +42,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	if s.replica != nil {
 		out.Replicas = s.replica.Replicas()
 	}
-	if err != nil { // the status of a replica matters most while its database is away
+	if err != nil { // still return the status: it matters most while the database is unreachable
 		out.StoreError, out.StoreUnread = err.Error(), true
 	} else if s.gate != nil {
 		g := &admin.Gate{Version: rot.Target(), Retiring: rot.Retiring(), Problem: s.gateEngine.Problem()}

@@ -41,7 +41,7 @@ import (
 type guard struct {
 	limits limits
 	most   int    // maximum weight of all connections; 0: no limit
-	shed   func() // if not nil, called when the limit may have cost a machine its check
+	shed   func() // optional; called when closing a connection may have aborted a check
 	rounds atomic.Int64
 	mu     sync.Mutex
 	conns  map[*guarded]struct{}
@@ -53,7 +53,7 @@ type limits struct {
 	first  time.Duration // from accept to the end of the first request's headers, including the handshake
 	active time.Duration // from the end of a request's headers, or from the latest write, until the answer is complete
 	idle   time.Duration // between an answer and the end of the next request's headers
-	// interval, if not nil, returns the check interval. An idle connection outlasts two intervals.
+	// interval, if not nil, returns the check interval. Idle connections stay open for at least twice that long.
 	interval func() time.Duration
 }
 
@@ -74,7 +74,7 @@ type guarded struct {
 	kib   int          // the field "sent", in KiB; guarded by g.mu
 
 	person atomic.Bool                // the client seems to be a person (see handshakes)
-	turn   atomic.Pointer[handshakes] // not nil during the turn of this connection
+	turn   atomic.Pointer[handshakes] // the queue in which this connection holds a handshake slot, or nil
 }
 
 // longHeaders is the number of KiB above which headers are unusually long. A handshake with a client
@@ -131,7 +131,7 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		return cmp.Compare(a.since.Load(), b.since.Load())
 	})
-	// Spare the latest connections of people, up to a sixteenth of the limit (R19).
+	// Keep people's most recent connections open, up to a sixteenth of the limit (R19).
 	for i, spare := len(all)-1, g.most/16; i >= 0 && spare > 0; i-- {
 		if d := all[i]; d.person.Load() && d.kib <= longHeaders {
 			all[i], spare = nil, spare-d.weight()

@@ -8,24 +8,26 @@ import (
 	"time"
 )
 
-// handshakes keeps the TLS handshakes of returning machines from delaying everything else (R19).
+// handshakes limits concurrent TLS handshakes, so that a wave of reconnecting machines does not delay
+// everything else (R19).
 //
-// A handshake costs several times as much as a check, and the plane cannot answer 503 before it has paid for
-// one. Machines therefore take turns. If too many wait, the plane closes the connection, and the machine backs
-// off as in an outage. A turn lasts from the client's hello until the plane begins to write its reply. It
-// includes no network I/O, so a slow client cannot hold a turn.
+// A handshake costs several times as much as a check, and the plane cannot answer 503 until the handshake is
+// done. Each handshake therefore waits for a slot. If the queue is full, the plane closes the connection, and
+// the machine backs off as in an outage. A slot is held from the client's hello until the plane begins to
+// write its reply. That span includes no network I/O, so a slow client cannot tie up a slot.
 //
-// People have turns of their own, and are never refused. fleet, browsers and curl name an application protocol
-// in their hello (ALPN), and agentd names none. This is a hint for fairness, and it grants no rights.
+// People have separate slots and are never refused. The plane recognizes people by ALPN: fleet, browsers and
+// curl offer an application protocol, but agentd does not. This guess affects only fairness and grants no
+// rights.
 type handshakes struct {
-	turns   chan struct{} // contains one element for each running turn
+	turns   chan struct{} // semaphore with one element for each occupied slot
 	waiting atomic.Int64
 	most    int64  // limit for "waiting"
 	shed    func() // called for each refused connection
 	people  *handshakes
 }
 
-// handshakeWait is the longest wait for a turn. agentd gives up a handshake after ten seconds.
+// handshakeWait is the longest wait for a slot. agentd gives up on a handshake after ten seconds.
 const handshakeWait = 5 * time.Second
 
 var errHandshakes = errors.New("too many handshakes")
@@ -50,7 +52,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		}
 	} else if !h.await() {
 		h.shed()
-		d.Close() // send no alert, because a machine could take an alert for a refusal of its certificate
+		d.Close() // send no TLS alert, because the machine could conclude that its certificate was refused
 		return nil, errHandshakes
 	}
 	d.turn.Store(h)
@@ -59,7 +61,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	return nil, nil
 }
 
-// await waits for a turn and reports whether it got one.
+// await waits for a slot and reports whether it got one.
 func (h *handshakes) await() bool {
 	select {
 	case h.turns <- struct{}{}:
@@ -78,7 +80,7 @@ func (h *handshakes) await() bool {
 	}
 }
 
-// endTurn ends the connection's turn, if it has one.
+// endTurn releases the connection's handshake slot, if it holds one.
 func (d *guarded) endTurn() {
 	if h := d.turn.Load(); h != nil && d.turn.CompareAndSwap(h, nil) {
 		<-h.turns

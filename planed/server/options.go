@@ -14,7 +14,7 @@ import (
 type Options struct {
 	Dir             string
 	Replica         string // name of this process among the replicas
-	DSNFile         string // empty if the directory decides where the store is
+	DSNFile         string // value of --postgres-dsn-file; if empty, the data directory determines the store
 	Plane           datadir.Plane
 	Listen          []string
 	MTLSListen      string
@@ -22,7 +22,7 @@ type Options struct {
 	CertificateLife time.Duration
 	MetricsListen   string
 	Policy          machine.Policy
-	CheckRate       int // target, in checks per second; 0: the interval is fixed
+	CheckRate       int // target checks per second; 0 keeps the interval fixed
 	CertFile        string
 	KeyFile         string
 	KeepConnections int64
@@ -35,5 +35,5 @@ type Options struct {
 	Version         string
 	Log             hclog.Logger
 
-	kept map[string]net.Listener // the sockets of a paused plane, by address
+	kept map[string]net.Listener // listeners that stay open while the plane is paused, by address
 }

@@ -16,7 +16,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// openPacer makes Options.Policy follow the size of the fleet. It must run before the policy is copied.
+// openPacer makes the check interval in Options.Policy adapt to the size of the fleet. It must run before the
+// policy is copied.
 func (s *Server) openPacer() {
 	o := s.opts
 	o.Policy.Live = new(atomic.Pointer[machine.Pace])
@@ -31,8 +32,9 @@ func (s *Server) openPacer() {
 	s.pacer.Step(context.Background())
 }
 
-// sharedPace keeps the pacer's record where all replicas see it. The file keeps a copy, which carries the
-// record through a move to another store. An error of the file therefore stops nothing.
+// sharedPace stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a
+// local file, so that the state survives a migration to another store. File errors are ignored, because the
+// file is only a copy.
 func sharedPace(board *replica.Board, file pace.Update) pace.Update {
 	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
 		var failed error

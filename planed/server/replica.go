@@ -23,7 +23,7 @@ type asReplica struct {
 	tickets replica.Tickets
 
 	mu       sync.Mutex
-	unloaded error // why the shared certificate authority is not in use
+	unloaded error // error from the last reload of the shared CA files, or nil
 }
 
 // openReplica brings the data directory up to date, if the plane can have several replicas.
@@ -46,7 +46,7 @@ func (s *Server) openReplica() error {
 	return err
 }
 
-// readSharedFiles starts to use the files that another replica has changed.
+// readSharedFiles reloads plane.json and the CA files after they have changed.
 func (s *Server) readSharedFiles() {
 	p, err := datadir.Load(s.opts.Dir)
 	if err == nil {
@@ -64,7 +64,7 @@ func (s *Server) readSharedFiles() {
 	s.replica.unloaded = err
 }
 
-// offerFiles gives the files that a person has changed to the other replicas.
+// offerFiles publishes local changes to the shared files, so that the other replicas get them.
 func (s *Server) offerFiles() {
 	if s.replica == nil {
 		return
@@ -75,7 +75,7 @@ func (s *Server) offerFiles() {
 	s.readSharedFiles()
 }
 
-// share returns the form of a material that follows the other replicas.
+// share wraps a material so that it stays in sync with the other replicas.
 func (s *Server) share(m rotation.Material) rotation.Material {
 	g, ok := m.(gate.Material)
 	if !ok {
@@ -135,8 +135,8 @@ func (s *Server) describe() admin.Replica {
 	return r
 }
 
-// join announces this replica. Differing settings cause only a warning, because a change of a setting
-// reaches one replica after the other.
+// join announces this replica to the others. Differing settings cause only a warning, because operators
+// change settings one replica at a time.
 func (s *Server) join() error {
 	err := s.replica.Join(context.Background())
 	for _, d := range admin.Differences(s.replica.Replicas()) {
@@ -145,7 +145,8 @@ func (s *Server) join() error {
 	return err
 }
 
-// withdraw lets the other replicas go on without this one. After an error, they notice its silence.
+// withdraw tells the other replicas not to wait for this one. Errors are ignored, because the others will
+// notice anyway that it has stopped reporting.
 func (s *Server) withdraw() {
 	if s.replica == nil {
 		return
@@ -158,7 +159,7 @@ func (s *Server) withdraw() {
 	s.replica.Leave(ctx)
 }
 
-// uncopied returns an error if the audit sink of a replica has not copied an entry yet.
+// uncopied returns an error if any replica's audit sink has not yet copied entry number seq.
 func (s *Server) uncopied(seq uint64) error {
 	if s.replica == nil {
 		return nil

@@ -84,7 +84,7 @@ type Server struct {
 
 	sockets map[string]net.Listener // the listeners for machines and people, by address
 	pausing sync.Once
-	relieve func() // ends the stand-in of a paused plane
+	relieve func() // stops the temporary server that answers while the plane is paused
 }
 
 // certificates provides the certificate chain of the server.
@@ -286,7 +286,7 @@ func (s *Server) listen(mtls net.Listener) error {
 			GetConfigForClient: s.handshakes.admit,
 		},
 	}
-	// Open this listener first, so that a script that waits for the plane's port finds the metrics too.
+	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.
 	if o.MetricsListen != "" {
 		s.metrics = &http.Server{Handler: s.api.MetricsHandler(), ErrorLog: errorLog, MaxHeaderBytes: maxHeaders, ConnState: s.guard.changed, Protocols: http1()}
 		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
@@ -404,7 +404,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 	s.api.Drain()
 	o.Log.Info("draining")
-	if err == nil && o.DrainDelay > 0 { // serve until the balancer has noticed
+	if err == nil && o.DrainDelay > 0 { // keep serving until the load balancer sees /healthz fail
 		s.public.SetKeepAlivesEnabled(false)
 		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
 		defer cancel()

@@ -17,8 +17,8 @@ import (
 // startReportEvery is how often a starting plane asks systemd for more time.
 const startReportEvery = 5 * time.Second
 
-// reportStart keeps systemd waiting until the caller calls done. A start has no time limit, because a
-// restarted plane would have to read the same slow disk again.
+// reportStart keeps extending systemd's startup timeout until "done" is called. Letting the startup time out
+// would not help, because the restarted plane would have to read the same slow disk again.
 func reportStart(log hclog.Logger) (done func()) {
 	var wg sync.WaitGroup
 	ended, began := make(chan struct{}), time.Now()
@@ -40,11 +40,11 @@ func reportStart(log hclog.Logger) (done func()) {
 	return func() { close(ended); wg.Wait() }
 }
 
-// patiently repeats a step of the start for as long as the store is too slow for it.
+// patiently retries a startup step for as long as it fails with store.ErrBusy.
 func (s *Server) patiently(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
-		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // Await repeats the whole start of a replica
+		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // for a replica, Await retries the whole startup
 			return err
 		}
 		s.opts.Log.Warn("the store is slow; waiting for it")

@@ -42,7 +42,7 @@ type States interface {
 // Now describes the version of one material that machines should hold at present.
 type Now struct {
 	Version int64
-	Signed  rotation.Signed // zero: there is nothing to fetch
+	Signed  rotation.Signed // the statement to fetch, or zero if there is none
 	Retires bool            // another version is retiring
 	Spared  int64           // while a rotation goes back, versions below this one are not retiring
 }

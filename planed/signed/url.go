@@ -29,7 +29,7 @@ type URL struct {
 	Present func(ctx context.Context, host string) (refused bool, err error)
 	// Changed is called with all URLs that the certificate of the plane must cover.
 	Changed func(urls []string)
-	// Reports returns the reports of the replicas. It is nil on a plane without replicas.
+	// Reports returns each replica's rotation status. It is nil on a plane without replicas.
 	Reports func(ctx context.Context, kind string, since time.Time) ([]rotation.Replica, error)
 
 	mu    sync.Mutex
@@ -102,8 +102,8 @@ func (u *URL) Heard(host string) bool {
 	return first
 }
 
-// Follow implements rotation.Follower. An owner reaches only one replica at the new URL. The others
-// learn of this from the report of that replica.
+// Follow implements rotation.Follower. An owner's request to the new URL reaches only one replica. The other
+// replicas learn from that replica's report that the URL works.
 func (u *URL) Follow(ctx context.Context, s rotation.State) error {
 	if u.Reports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
 		return nil

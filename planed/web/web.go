@@ -88,7 +88,7 @@ type Config struct {
 	// Deciding is called before each approval or denial. If the person has made too many changes, it
 	// returns how long they must wait. If Deciding is nil, there is no limit.
 	Deciding func(session secret.Digest, who store.Principal) (wait time.Duration)
-	// Key is the key of the form tokens, which replicas share. nil means a random one.
+	// Key is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
 	Key *[32]byte
 	// Ready reports whether this replica is up to date. It can be nil.
 	Ready func() bool
@@ -229,7 +229,8 @@ func (v visitor) by() machine.By {
 	return machine.By{Actor: "person:" + v.Person, Person: v.Person, Owner: v.Role == wire.RoleOwner, Session: v.session}
 }
 
-// visitor returns the signed-in person. If there is none, it answers the request with the given status.
+// visitor returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given
+// status.
 func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (visitor, bool) {
 	c, err := r.Cookie(cookieSession)
 	if err != nil || c.Value == "" {
