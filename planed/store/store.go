@@ -52,7 +52,8 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrExists   = errors.New("already exists")
 	ErrBusy     = errors.New("the store is overloaded")
-	// ErrStorage wraps an I/O error, for example from a full or read-only disk. Nothing was changed.
+	// ErrStorage wraps an I/O error, for example from a full or read-only disk. The change is either
+	// complete or absent. It can be complete if a database connection broke during the commit.
 	ErrStorage = errors.New("the store cannot write")
 	// ErrRefused is the error for a login whose key is unknown and whose invitation
 	// is unknown, used or expired. All of these cases get the same error.

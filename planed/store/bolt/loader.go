@@ -113,7 +113,7 @@ func (l *loader) decode(b *rowBatch) {
 // unchanged returns an error if the file has been modified since it was validated.
 func (l *loader) unchanged(t *bbolt.Tx) error {
 	if l.commit != 0 && l.commit != uint64(t.ID()) {
-		return fmt.Errorf("cannot open the store: another process uses %s", l.store.path)
+		return fmt.Errorf("cannot open the store: %w %s", ErrInUse, l.store.path)
 	}
 	return nil
 }
