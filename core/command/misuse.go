@@ -78,7 +78,8 @@ func countWords(args []string, c *Command) string {
 	case n < c.Min:
 		return fmt.Sprintf("too few arguments: %d given, %d required", n, c.Min)
 	default:
-		return fmt.Sprintf("unexpected argument %q", args[c.Max])
+		password := regexp.MustCompile(`(://[^:/@]*:).*@`) // in a URL
+		return fmt.Sprintf("unexpected argument %q", password.ReplaceAllString(args[c.Max], "${1}xxxxx@"))
 	}
 }
 

@@ -218,12 +218,26 @@ func Handler(s Service) http.Handler {
 func stream(f func(context.Context, io.Writer) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/octet-stream")
-		if err := f(r.Context(), w); err != nil {
+		out := &startedWriter{Writer: w}
+		if err := f(r.Context(), out); err != nil && !out.started {
+			answer(w, nil, err)
+		} else if err != nil {
 			// Abort the connection, so that the client does not mistake a partial
 			// copy for a complete one.
 			panic(http.ErrAbortHandler)
 		}
 	}
+}
+
+// startedWriter records whether anything was written.
+type startedWriter struct {
+	io.Writer
+	started bool
+}
+
+func (w *startedWriter) Write(b []byte) (int, error) {
+	w.started = true
+	return w.Writer.Write(b)
 }
 
 func answer(w http.ResponseWriter, v any, err error) {

@@ -139,6 +139,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	proxy.Cut()
 	wantExit(t, fault.Usage, "either --from", "migrate")
+	wantExit(t, fault.Usage, "fleet:xxxxx@", "migrate", "--from", p.dir, db.DSN())
 	for dsn, want := range map[string]string{
 		"": "not valid",
 		"postgres://fleet:hunter2@127.0.0.1:port/x":                  "not valid",

@@ -74,7 +74,7 @@ func UsePostgres(dir, dsnFile string) error {
 			return err
 		case token == "":
 			return fault.New(fault.Refused, wire.CodeConflict, "the store of this plane is in %s, not in PostgreSQL", path).
-				WithHint("move it with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
+				WithHint("remove --postgres-dsn-file, or move the store with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
 		}
 	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // a wrong file must not replace one that works
 		s, err := openPostgres(dir, dsnFile, true)
@@ -102,7 +102,7 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err)
 	switch {
 	case errors.Is(err, postgres.ErrLeft):
-		return nil, f.WithHint("if planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
+		return nil, f.WithHint("if the plane now has another database, update the connection string; if it runs from a file, this replica is not needed\nif planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
 	case errors.Is(err, postgres.ErrMoving):
 		return nil, f.WithHint("wait for planed migrate, or run it again")
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -41,6 +42,9 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	}
 	if errors.Is(err, bolt.ErrFenced) {
 		return nil, fault.Of(err).WithHint("finish the move: planed migrate --from %s --postgres-dsn-file FILE", command.Quote(dir))
+	}
+	if _, noKey := os.Lstat(filepath.Join(dir, FileReplicaKey)); noKey == nil && errors.Is(err, fs.ErrNotExist) {
+		return nil, fault.Of(err).WithHint("start a new replica with: planed serve --data %s --postgres-dsn-file FILE", command.Quote(dir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Of(err).WithHint("restore it from a backup: planed restore --data %s BACKUP", command.Quote(dir))

@@ -222,7 +222,7 @@ func (e *Engine) said(err error) {
 	e.problem = words
 	e.mu.Unlock()
 	if err != nil && !same {
-		e.Log.Warn("the rotation cannot continue", "kind", e.Kind, "error", words)
+		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.Kind, "error", words)
 	}
 }
 

@@ -111,7 +111,7 @@ func (s *Server) describe() admin.Replica {
 	for _, e := range s.engines {
 		accepted, waiting := e.Progress()
 		r.Accepts[e.Kind] = append([]int64{}, accepted...)
-		if problem := e.Problem(); problem != "" {
+		if problem := e.Problem(); problem != "" && s.store.Stats().WriteError == "" { // a lost database is reported once, on its own line
 			waiting = "a repair: " + problem
 		}
 		if waiting != "" {

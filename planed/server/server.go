@@ -240,7 +240,7 @@ func (s *Server) sinkFits() error {
 				WithHint("append them from the exported file, or move %s away; planed then starts a new copy", s.opts.AuditSink)
 		}
 	}
-	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is not in the store, which ends at entry %d",
+	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is missing or different in the store, which ends at entry %d",
 		s.opts.AuditSink, last.Seq, doc.Head.Seq).
 		WithHint("if you ran planed restore, move %s away, and planed starts a new copy. Otherwise, the store has lost audit entries", s.opts.AuditSink)
 }

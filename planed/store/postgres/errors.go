@@ -42,6 +42,12 @@ type failure struct {
 func (f *failure) Error() string   { return f.cause.Error() }
 func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 
+// remedies holds advice for the usual mistakes in a new database, by SQLSTATE.
+var remedies = map[string]string{
+	"42501": "; the plane's role must own the database or the schema",
+	"3F000": "; create the schema that search_path names",
+}
+
 // failed turns a pgx error into a *failure.
 func failed(err error) error {
 	if err == nil {
@@ -52,7 +58,7 @@ func failed(err error) error {
 	}
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		class := e.Code[:min(2, len(e.Code))]
-		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)", redact.Addresses(e.Message), e.Code), code: e.Code,
+		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
 			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
 			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // login, database, schema, rights
 	}
@@ -71,6 +77,8 @@ func failed(err error) error {
 		why = errno.Error()
 	case pgconn.Timeout(err), errors.Is(err, context.DeadlineExceeded):
 		why = "it does not answer"
+	case strings.Contains(err.Error(), "refused TLS"):
+		why = "it does not offer TLS"
 	case strings.Contains(err.Error(), "tls error"):
 		why = "the TLS handshake failed"
 	}

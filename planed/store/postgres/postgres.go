@@ -25,18 +25,13 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
@@ -82,30 +77,6 @@ type Store struct {
 }
 
 var _ store.Store = (*Store)(nil)
-
-// ReadDSN reads a connection string from a file that only its owner can read.
-func ReadDSN(file string) (secret.Text, error) {
-	b, err := durable.ReadSecret(file, 16<<10)
-	if err != nil {
-		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
-	}
-	dsn := secret.Of(strings.TrimSpace(string(textfile.Decode(b))))
-	if _, err := parseDSN(dsn); err != nil {
-		return secret.Text{}, fmt.Errorf("cannot use %s: %w", file, err)
-	}
-	return dsn, nil
-}
-
-func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
-	c, err := pgxpool.ParseConfig(dsn.Reveal())
-	if missing, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, fmt.Errorf("the connection string names a file that cannot be read: %w", missing)
-	}
-	if err != nil || dsn.Empty() { // the pgx error can contain the password
-		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE")
-	}
-	return c, nil
-}
 
 // connect returns a store that has no connection and no workers yet.
 func connect(dsn secret.Text, opts Options) (*Store, error) {

@@ -1,0 +1,68 @@
+package postgres
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/textfile"
+)
+
+// ReadDSN reads a connection string from a file that only its owner can read. Its errors never contain the
+// password.
+func ReadDSN(file string) (secret.Text, error) {
+	if strings.Contains(file, "://") || strings.Contains(file, "password=") {
+		return secret.Text{}, errors.New("--postgres-dsn-file needs the path of a file that contains the connection string, not the string itself")
+	}
+	b, err := durable.ReadSecret(file, 16<<10)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
+	}
+	dsn, err := extractDSN(b)
+	if err == nil {
+		_, err = parseDSN(dsn)
+	}
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot use %s: %w", file, err)
+	}
+	return dsn, nil
+}
+
+var (
+	commentLine = regexp.MustCompile(`(?m)^\s*#.*$`)
+	wrappedDSN  = regexp.MustCompile(`^["']|^(export +)?[A-Z_]+ *=|^[^:]*[^a-z]postgres(ql)?://`)
+	// pgx would take the password for the missing value, and the server would quote it in an error.
+	missingValue = regexp.MustCompile(`=\s+(ssl)?password\s*=`)
+)
+
+// extractDSN removes comments, and refuses the mistakes that pgx would accept with another meaning.
+func extractDSN(file []byte) (secret.Text, error) {
+	text := strings.TrimSpace(commentLine.ReplaceAllString(string(textfile.Decode(file)), ""))
+	switch {
+	case wrappedDSN.MatchString(text):
+		return secret.Text{}, errors.New("write only the connection string, without quotes or the name of a variable")
+	case missingValue.MatchString(text):
+		return secret.Text{}, errors.New("the setting before the password has no value")
+	}
+	return secret.Of(text), nil
+}
+
+func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
+	c, err := pgxpool.ParseConfig(dsn.Reveal())
+	if missing, ok := errors.AsType[*fs.PathError](err); ok {
+		return nil, fmt.Errorf("the connection string names a file that cannot be read: %w", missing)
+	}
+	if err != nil && strings.Contains(err.Error(), "sslmode is invalid") {
+		return nil, errors.New("sslmode must be verify-full, verify-ca, require, prefer, allow or disable")
+	}
+	if err != nil || dsn.Empty() { // the error of pgx can quote the password
+		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
+	}
+	return c, nil
+}

@@ -1,0 +1,52 @@
+package postgres
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const someDSN = "postgres://fleet:S3kret@127.0.0.1:1/fleet"
+
+// dsnFiles maps the content of a file to a part of its error.
+var dsnFiles = map[string]string{
+	"\ufeff# the plane\r\n" + someDSN + "\r\n":   "<nil>",
+	"host=127.0.0.1 user=fleet password=S3kret":  "<nil>",
+	"host=127.0.0.1 user= password=S3kret":       "has no value",
+	"DATABASE_URL=" + someDSN:                    "name of a variable",
+	"url = " + someDSN:                           "name of a variable",
+	`"` + someDSN + `"`:                          "without quotes",
+	someDSN + "?sslmode=verify":                  "sslmode must be",
+	"postgres://fleet:S3kret%zz@127.0.0.1/fleet": "percent-encoded",
+	"# nothing\n":                                "not valid",
+}
+
+func TestReadDSNExplainsMistakesWithoutPassword(t *testing.T) {
+	read := func(path, want string) {
+		if _, err := ReadDSN(path); !strings.Contains(fmt.Sprint(err), want) || strings.Contains(fmt.Sprint(err), "S3kret") {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	read(someDSN, "not the string itself")
+	path := filepath.Join(t.TempDir(), "dsn")
+	for text, want := range dsnFiles {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		read(path, want)
+	}
+}
+
+func FuzzExtractDSN(f *testing.F) {
+	for text := range dsnFiles {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, file []byte) {
+		dsn, err := extractDSN(file)
+		if strings.Contains(dsn.Reveal(), "\n#") || strings.Contains(fmt.Sprint(dsn, err), "S3kret") {
+			t.Errorf("%q, %v", dsn.Reveal(), err)
+		}
+	})
+}
