@@ -95,6 +95,9 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 }
 
 func (p *plane) start(ctx context.Context, interval string) error {
+	if interval == quick { // otherwise, the presence limit of the longer interval would still apply (R9)
+		os.Remove(p.dir + "/pace.json")
+	}
 	p.log = &bytes.Buffer{}
 	p.cmd = exec.Command(bin("planed"), "serve", "--data", p.dir, "--listen", p.addr, "--test-floor", "500ms", "--check-interval", interval)
 	p.cmd.Stderr = p.log
