@@ -1,4 +1,4 @@
-// Command loadgen plays scenarios with many machines against a real planed, and reports how the plane
+// Command loadgen runs scenarios with many machines against a real planed, and reports how the plane
 // behaved. It starts every server itself, on loopback. See docs/load.md.
 package main
 
@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/contrib/swarm"
 )
 
-// options are the flags.
+// options holds the command-line flags.
 type options struct {
 	planed, out                                 string
 	machines, rate, replicas, intervals, logins int
@@ -98,7 +98,7 @@ func parse(args []string, help io.Writer) (o options, err error) {
 
 var errWrong = errors.New("the plane had wrong states")
 
-// playAll plays each scenario on a new plane. A failed scenario does not prevent the next one.
+// playAll runs each scenario on a new plane. A failed scenario does not prevent the next one.
 func playAll(ctx context.Context, o options, out io.Writer) error {
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err

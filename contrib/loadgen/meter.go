@@ -15,16 +15,16 @@ const samplesPerInterval = 10
 
 // sample describes one tenth of an interval.
 type sample struct {
-	AtS     float64 `json:"at_s"` // end of the sample, since the start of the measurement
+	AtS     float64 `json:"at_s"` // end of the sample, in seconds since the measurement began
 	LengthS float64 `json:"length_s"`
 
 	Answered   int     `json:"answered"`
 	Busy       int     `json:"busy"`       // checks that got 503 or 429
 	Unanswered int     `json:"unanswered"` // checks whose connection failed
-	P50Ms      float64 `json:"p50_ms"`     // of the answered checks, with their handshakes
+	P50Ms      float64 `json:"p50_ms"`     // median latency of answered checks, including handshakes
 	P99Ms      float64 `json:"p99_ms"`
 
-	Commands       int     `json:"commands"` // successful commands of people
+	Commands       int     `json:"commands"` // successful commands run by simulated people
 	FailedCommands int     `json:"failed_commands"`
 	CommandP99Ms   float64 `json:"command_p99_ms"`
 
@@ -32,7 +32,7 @@ type sample struct {
 	DatabaseCores float64          `json:"database_cores"`
 	PlaneBytes    int64            `json:"plane_memory_bytes"`
 	DatabaseBytes int64            `json:"database_memory_bytes"`
-	Tables        map[string]int64 `json:"table_bytes,omitempty"` // with indexes; read once an interval
+	Tables        map[string]int64 `json:"table_bytes,omitempty"` // table sizes including indexes; read once per interval
 
 	Wrong   wrong  `json:"wrong"`
 	Refusal string `json:"refusal,omitempty"` // the error of the last refused check
@@ -41,13 +41,13 @@ type sample struct {
 // rate returns the checks that machines attempted per second.
 func (s sample) rate() float64 { return float64(s.Answered+s.Busy+s.Unanswered) / s.LengthS }
 
-// wrong counts where the plane contradicts the truth that loadgen knows.
+// wrong counts the plane's mistakes. loadgen can detect them because it knows each machine's true state.
 type wrong struct {
-	Absent     int `json:"absent"`     // most running machines that were not present at one time
-	Clones     int `json:"clones"`     // most machines that were suspected to be clones at one time
+	Absent     int `json:"absent"`     // peak number of running machines not reported as present
+	Clones     int `json:"clones"`     // peak number of machines suspected of being clones
 	Refused    int `json:"refused"`    // checks that got an error other than "busy"
-	Doubled    int `json:"doubled"`    // orders that were offered again after their result; counted at the end
-	Unfinished int `json:"unfinished"` // orders, and machines with a request, that never finished; counted at the end
+	Doubled    int `json:"doubled"`    // orders that were offered again after they had finished; counted at the end
+	Unfinished int `json:"unfinished"` // open orders, plus machines with an open request; counted at the end
 }
 
 // meter collects the current sample. It is safe for concurrent use.

@@ -28,7 +28,7 @@ func each(ctx context.Context, n, parallel int, f func(i int) error) error {
 	return g.Wait()
 }
 
-// rotate asks n machines, evenly spread over the fleet, to rotate to a kind of credential.
+// rotate asks n machines, evenly spread over the fleet, to rotate to the given kind of credential.
 func (r *run) rotate(ctx context.Context, n int, kind string) error {
 	return each(ctx, n, 16, func(i int) error {
 		return swarm.Retry(ctx, func() error {
@@ -52,8 +52,8 @@ func (r *run) command(ctx context.Context, f func(*planeclient.Client) error) er
 	return err
 }
 
-// look asks the plane for the states of the machines. All machines run and none is a clone, so each
-// absent or suspected machine is a wrong state.
+// look asks the plane for the states of the machines. All machines are running and none is a clone, so each
+// machine reported as absent or as a clone is a mistake by the plane.
 func (r *run) look(ctx context.Context) error {
 	return r.command(ctx, func(c *planeclient.Client) error {
 		o, err := c.Overview(ctx)
@@ -94,7 +94,7 @@ var tasks = []string{orderTask, wire.RequestLogs, wire.RequestRotate}
 func (r *run) give(ctx context.Context, task string) error {
 	id := r.id(rand.IntN(r.machines))
 	return r.command(ctx, func(c *planeclient.Client) error {
-		ctx := context.WithoutCancel(ctx) // learn whether the plane has accepted the last order
+		ctx := context.WithoutCancel(ctx) // always wait for the answer, so that every accepted order is recorded
 		if task != orderTask {
 			_, err := c.Ask(ctx, id, task)
 			return err
@@ -108,7 +108,7 @@ func (r *run) give(ctx context.Context, task string) error {
 	})
 }
 
-// herd lets up to 100 people join, and then makes all their logins, 500 at a time.
+// herd registers up to 100 people, and then performs r.logins logins with their keys, 500 at a time.
 func (r *run) herd(ctx context.Context) error {
 	keys := make([]ssh.Signer, min(r.logins, len(r.site.plane.Invitations)))
 	err := each(ctx, len(keys), 16, func(i int) error {
@@ -128,7 +128,7 @@ func (r *run) herd(ctx context.Context) error {
 		r.command(ctx, func(c *planeclient.Client) error { return login(ctx, c, keys[i%len(keys)], secret.Text{}) })
 		return nil // the report counts the failures
 	})
-	// A login must work after the herd.
+	// Logging in must still work after the burst.
 	return swarm.Retry(ctx, func() error { return login(ctx, r.client, keys[0], secret.Text{}) })
 }
 

@@ -87,7 +87,7 @@ func (r *report) plot() string {
 	return b.String() + "</svg>\n"
 }
 
-// roundUp returns the next value of the series 1, 2, 5, 10, 20 and so on, at any scale.
+// roundUp rounds v up to 1, 2 or 5 times a power of ten.
 func roundUp(v float64) float64 {
 	if v <= 0 {
 		return 1

@@ -26,7 +26,7 @@ type report struct {
 
 	SteadyRate float64 `json:"steady_rate"` // mean before the event
 	PeakRate   float64 `json:"peak_rate"`
-	// The later rates cover the samples that end more than one interval after the event.
+	// The next two fields cover the samples that end more than one interval after the event.
 	LaterLowRate  float64 `json:"later_low_rate"`
 	LaterHighRate float64 `json:"later_high_rate"`
 
@@ -34,7 +34,7 @@ type report struct {
 	Samples []sample `json:"samples"`
 }
 
-// whole returns the samples without the last one, which is too short for a rate.
+// whole returns the samples without the last one, which is too short to give a reliable rate.
 func (r *report) whole() []sample { return r.Samples[:len(r.Samples)-1] }
 
 func (r *report) summarize() {

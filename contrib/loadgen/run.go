@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// run is one scenario in progress. Its interval is the one that the plane has chosen.
+// run is one scenario in progress. Its "interval" option is replaced by the interval that the plane chose.
 type run struct {
 	options
 	site   *site
@@ -62,12 +62,12 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	if n := rep.Wrong.Unfinished; n > 0 {
 		return nil, fmt.Errorf("%d machines did not finish their first rotation; try fewer -machines or a lower -rate", n)
 	}
-	for i := 0; i < len(tasks) && r.work > 0; i++ { // later failures are only counted, so each task must work once
+	for i := 0; i < len(tasks) && r.work > 0; i++ { // later failures are only counted, so first verify that each task works
 		if err := swarm.Retry(ctx, func() error { return r.give(ctx, tasks[i]) }); err != nil {
 			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
 		}
 	}
-	if !r.shared { // not earlier, because the first rotations would triple the handshakes
+	if !r.shared { // stop sharing connections only now, or the initial rotations would triple the handshakes
 		r.swarm.Separate()
 	}
 	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)
@@ -107,7 +107,7 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 }
 
 // settle waits until all rotations, log requests and orders are finished. If they make no more
-// progress, it reports the open ones.
+// progress, it gives up and records in rep how many are unfinished.
 func (r *run) settle(ctx context.Context, rep *report) error {
 	patience, least := 3*r.interval+2*time.Minute, math.MaxInt
 	for end := time.Now().Add(patience); ; pause(ctx, max(time.Second, r.interval/5)) {

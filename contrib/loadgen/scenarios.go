@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// scenario is an event that hits a steady fleet.
+// scenario is an event that disturbs a fleet in its steady state.
 type scenario struct {
 	name, summary string
 	event         func(*run, context.Context) error

@@ -14,17 +14,17 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// site is the servers of one scenario.
+// site holds the servers of one scenario.
 type site struct {
 	dir      string
 	plane    *swarm.Plane
-	replicas []*swarm.Plane  // the processes; only "plane" itself if there is no balancer
+	replicas []*swarm.Plane  // the planed processes; just s.plane if there is no balancer
 	db       pgtest.Database // zero with bbolt
-	proxy    *pgtest.Proxy   // nil unless the database can be slow
+	proxy    *pgtest.Proxy   // nil unless the scenario slows the database down
 	closers  []func()
 
 	mu    sync.Mutex
-	pids  []int         // the running replicas
+	pids  []int         // process IDs of the running replicas
 	spent time.Duration // processor time of the replicas that were killed
 }
 
@@ -75,13 +75,13 @@ func (s *site) usePostgres(ctx context.Context, o options, slow bool) error {
 	return s.balance(ctx, o.replicas, file)
 }
 
-// balancedConnections is how many connections all replicas together keep. With the balancer in this process,
-// each one needs three file descriptors.
+// balancedConnections is how many connections all replicas together keep open. The balancer runs in this
+// process, so each connection needs three file descriptors.
 const balancedConnections = 2000
 
-// balance replaces the plane with n replicas behind a balancer that pins nothing.
+// balance replaces the plane with n replicas behind a balancer without sticky sessions.
 func (s *site) balance(ctx context.Context, n int, dsnFile string) error {
-	if err := s.start(ctx); err != nil { // the first start shares the plane's keys
+	if err := s.start(ctx); err != nil { // the first start stores the plane's keys in the database for the replicas
 		return err
 	}
 	s.kill()

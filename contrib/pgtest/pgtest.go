@@ -1,4 +1,4 @@
-// Package pgtest starts real PostgreSQL servers for tests and benchmarks, and lets them fail.
+// Package pgtest starts real PostgreSQL servers for tests and benchmarks, and simulates failures.
 //
 // A server has a directory and a password of its own, and listens only on 127.0.0.1. If root starts
 // the server, it runs as the account nobody. When the process that started the server ends in any
@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	patience = 2 * time.Minute // for a start, a stop or a statement on a busy computer
+	patience = 2 * time.Minute // timeout for a start, a stop or a statement; allows for a busy computer
 	nobody   = 65534
 )
 
@@ -34,14 +34,14 @@ var ErrMissing = errors.New("PostgreSQL is not installed (Debian package postgre
 
 // Options are the settings of a server. The zero value suits tests.
 type Options struct {
-	// Fsync makes commits wait for the disk, as in production. Commits survive Kill without it.
+	// Fsync makes commits wait for the disk, as in production. Commits survive Server.Kill either way.
 	Fsync bool
 	// Settings are server parameters, such as "max_connections=20".
 	Settings []string
 	// Env contains additional environment variables of the server.
 	Env []string
-	// Parent is where the server's directory is created (default /tmp). Every account must be
-	// able to enter Parent.
+	// Parent is where the server's directory is created (default /tmp). The path must be
+	// accessible to every account.
 	Parent string
 }
 
@@ -56,7 +56,7 @@ type Server struct {
 	process            *os.Process
 	exited             chan struct{}
 	watcher            *exec.Cmd
-	lifeline           io.Closer // the watcher acts when this pipe closes
+	lifeline           io.Closer // the watcher cleans up when this pipe closes
 }
 
 // Bin returns the directory of PostgreSQL's programs, such as pg_dump, or ErrMissing.
@@ -133,7 +133,7 @@ func create(opts Options, password string, start func(*Server) error) (s *Server
 	return s, nil
 }
 
-// handOver gives a file to the account of the server.
+// handOver makes the server's account the owner of a file.
 func handOver(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -200,7 +200,7 @@ func (s *Server) Restart() error {
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
 		select {
 		case <-exited:
-			return fmt.Errorf("PostgreSQL exited at its start: %s", s.Log())
+			return fmt.Errorf("PostgreSQL exited during startup: %s", s.Log())
 		case <-time.After(50 * time.Millisecond):
 		}
 		if _, err = s.run("pg_isready", ""); err == nil {
@@ -232,7 +232,7 @@ func (s *Server) Close() error {
 	return os.RemoveAll(s.dir)
 }
 
-// PID returns the ID of the server's main process. Its other processes are children of that one.
+// PID returns the ID of the server's main process. All other server processes are its children.
 func (s *Server) PID() int { return s.process.Pid }
 
 // Log returns what the server has logged.
@@ -241,7 +241,7 @@ func (s *Server) Log() string {
 	return string(b)
 }
 
-// Database is a database of the role fleet, which is no superuser.
+// Database is a database owned by the role "fleet", which is not a superuser.
 type Database struct {
 	Server *Server
 	Name   string
@@ -254,11 +254,11 @@ func (s *Server) CreateDatabase() (Database, error) {
 	return d, err
 }
 
-// DSN returns the connection string of the database: a URL that ends with a query. Addresses in
-// via, such as that of a Proxy, replace the address of the server.
+// DSN returns the connection string of the database: a URL that ends with a query string. Addresses in
+// "via", such as that of a Proxy, replace the address of the server.
 func (d Database) DSN(via ...string) string {
 	return fmt.Sprintf("postgres://fleet:%s@%s/%s?sslmode=disable", d.Server.password, cmp.Or(strings.Join(via, ","), d.Server.Addr), d.Name)
 }
 
-// SQL is Server.SQL in this database.
+// SQL calls Server.SQL for this database.
 func (d Database) SQL(statements string) (string, error) { return d.Server.SQL(d.Name, statements) }

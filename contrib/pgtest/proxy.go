@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Proxy forwards TCP connections to a server, and plays a bad network. It is safe for concurrent use.
+// Proxy forwards TCP connections to a server, and simulates network faults. It is safe for concurrent use.
 type Proxy struct {
 	// Addr is the address of the proxy, as host:port.
 	Addr string
@@ -31,7 +31,7 @@ type faults struct {
 // StartProxy starts a proxy on 127.0.0.1 for the server at target.
 func StartProxy(target string) (*Proxy, error) { return StartBalancer("127.0.0.1:0", target) }
 
-// StartBalancer starts a proxy at addr that gives each connection to the next target that listens.
+// StartBalancer starts a proxy at addr that distributes connections round-robin over the reachable targets.
 func StartBalancer(addr string, targets ...string) (*Proxy, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -51,17 +51,17 @@ func StartBalancer(addr string, targets ...string) (*Proxy, error) {
 	return p, nil
 }
 
-// Cut closes all connections. Until Heal, it also closes each new one.
+// Cut closes all connections. Until Heal is called, the proxy also closes each new one.
 func (p *Proxy) Cut() { p.set(faults{cut: true}) }
 
-// Hang keeps connections open, but holds back their data and their end until Heal.
+// Hang keeps connections open, but forwards neither data nor disconnects until Heal is called.
 func (p *Proxy) Hang() { p.set(faults{hang: true}) }
 
-// Delay holds back each piece of data from the server for d, until Heal.
+// Delay holds back each chunk of data from the server for d, until Heal is called.
 func (p *Proxy) Delay(d time.Duration) { p.set(faults{delay: d}) }
 
-// CutIf shows each piece of data to f, one at a time, until Heal. If f returns true, the piece is
-// lost and its connection is closed. f must not call the proxy.
+// CutIf passes each chunk of data to f, one at a time, until Heal is called. If f returns true, the chunk is
+// dropped and its connection is closed. f must not call the proxy.
 func (p *Proxy) CutIf(f func(toServer bool, data []byte) bool) { p.set(faults{cutIf: f}) }
 
 // Heal ends the current fault. A new fault also ends the previous one.

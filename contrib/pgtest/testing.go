@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// shared is the server of NewDatabase. Its watcher removes it after the test process has ended.
+// shared is the server that NewDatabase uses. Its watcher removes it after the test process has ended.
 var shared = sync.OnceValues(func() (*Server, error) { return Start(Options{}) })
 
-// must ends the test after an error. Without PostgreSQL, the test is skipped, or fails with
-// FLEET_POSTGRES=required.
+// must fails the test if err is not nil. If PostgreSQL is not installed, it skips the test instead, unless
+// FLEET_POSTGRES=required is set.
 func must(t testing.TB, err error) {
 	t.Helper()
 	if errors.Is(err, ErrMissing) && os.Getenv("FLEET_POSTGRES") != "required" {
@@ -23,7 +23,7 @@ func must(t testing.TB, err error) {
 }
 
 // NewDatabase returns an empty database that lasts until the test ends. All tests of the process
-// share its server, so a test that harms the server uses NewServer.
+// share one server, so a test that disrupts the server must use NewServer.
 func NewDatabase(t testing.TB) Database {
 	t.Helper()
 	s, err := shared()

@@ -46,7 +46,7 @@ type Status struct {
 	StoreBytes   int64          `json:"store_bytes"`
 	StoreQueued  int            `json:"store_queued"`
 	StoreError   string         `json:"store_error,omitempty"`  // error of the last write; empty if it succeeded
-	StoreUnread  bool           `json:"store_unread,omitempty"` // the database is away, so the counts and the audit head are unknown
+	StoreUnread  bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
 	StoreFlushed *wire.Time     `json:"store_flushed_at"`
 	AuditHead    wire.AuditHead `json:"audit_head"`
 	AuditEntries int64          `json:"audit_entries"` // number of audit entries in the store
@@ -357,7 +357,7 @@ func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 		if fault.Of(err).Exit == fault.Refused {
 			return err
 		}
-		return fault.New(fault.Refused, wire.CodeConflict, "the running planed does not pause; it may be too old").WithHint("restart or stop planed, and run this command again")
+		return fault.New(fault.Refused, wire.CodeConflict, "the running planed did not pause; it may be too old").WithHint("restart or stop planed, and run this command again")
 	}
 	return nil
 }

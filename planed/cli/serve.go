@@ -194,7 +194,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 
 	if unlock, err := datadir.Lock(o.Dir); err == nil {
 		defer unlock()
-	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // otherwise, the store waits for its own lock
+	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // a bbolt store is protected by its own file lock
 		return err
 	}
 	if o.DSNFile != "" {

@@ -52,11 +52,11 @@ const (
 	FileNotified        = "notified.json"
 	FilePace            = "pace.json"
 	FileReplicaKey      = "replica.key"
-	FileEdition         = "edition.json" // says which SharedFiles a replica last had
+	FileEdition         = "edition.json" // records which version of the shared files this replica has
 	FileSocket          = "admin.sock"
 )
 
-// SharedFiles are the files that are equal on all replicas of a plane. The keys of roots are not among them.
+// SharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
 var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, nextRoot, nextIntermediate, formerIntermediate}
 
 // invitationLife is how long an owner's invitation is valid.

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Lock keeps a second planed serve out of a directory. The lock of FileStore does the same, but a
+// Lock prevents a second `planed serve` from using the directory. The lock on plane.db does the same, but a
 // replica does not open that file.
 func Lock(dir string) (unlock func() error, err error) {
 	f, err := os.Open(dir)

@@ -66,8 +66,9 @@ func give(path string, uid, gid int) error {
 	return f.Chown(uid, gid)
 }
 
-// BecomeOwner makes a process of the root user continue as the owner of dir. Unlike KeepOwner, it leaves no file
-// of root behind if the process is killed. The process also reads files and reaches a database as the plane will.
+// BecomeOwner switches to the account that owns dir, if the process runs as root. Unlike KeepOwner, it leaves
+// no root-owned files behind if the process is killed. The process also gets the same access to files and
+// databases as the plane.
 func BecomeOwner(dir string) error {
 	st, err := os.Stat(dir)
 	if os.Geteuid() != 0 || err != nil {

@@ -29,10 +29,10 @@ type postgresFile struct {
 	DSNFile string `json:"dsn_file"`
 }
 
-// Origin identifies the plane in its database. Unlike the URL and the root, it never changes.
+// Origin identifies the plane in its database. Unlike the URL and the root certificate, it never changes.
 func (p Plane) Origin() string { return p.CreatedAt.String() }
 
-// DSNFile returns the path of the file with the plane's connection string, or "" if the store is in FileStore.
+// DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
 func DSNFile(dir string) (string, error) {
 	path := filepath.Join(dir, filePostgres)
 	b, err := textfile.ReadFile(path, maxFile)
@@ -48,7 +48,7 @@ func DSNFile(dir string) (string, error) {
 	return f.DSNFile, nil
 }
 
-// SetDSNFile sets what DSNFile returns, without any check.
+// SetDSNFile records the path that DSNFile returns. It does not validate the file at that path.
 func SetDSNFile(dir, dsnFile string) error {
 	path := filepath.Join(dir, filePostgres)
 	if dsnFile == "" {
@@ -61,7 +61,7 @@ func SetDSNFile(dir, dsnFile string) error {
 	return durable.WriteFile(path, indent(postgresFile{abs}), 0o600)
 }
 
-// UsePostgres makes OpenStore use the database in dsnFile. It refuses a directory whose plane is in FileStore.
+// UsePostgres makes OpenStore use the database named in dsnFile. It fails if the store is still in plane.db.
 func UsePostgres(dir, dsnFile string) error {
 	if _, err := postgres.ReadDSN(dsnFile); err != nil {
 		return err
@@ -127,7 +127,7 @@ func Connect(dir, dsnFile string) (*postgres.Database, error) {
 const fileMoveLock = "migrate.lock"
 
 // LockMove takes the lock of planed migrate. It waits up to a minute, because a paused plane holds the lock
-// while it starts again.
+// while it restarts.
 func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, fileMoveLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// Count is the number of records of one kind on both sides.
+// Count is the number of records of one kind in the source store and in the target store.
 type Count struct {
 	Table  string `json:"table"`
 	Source int64  `json:"source"`
@@ -30,7 +30,7 @@ type inventory struct {
 
 var tables = append([]ledger.Table{ledger.Machines, ledger.Audit, ledger.Requests, ledger.Facts}, ledger.Tables...)
 
-// watch returns a dump that also fills the inventory.
+// watch resets the inventory and wraps d, so that each dumped record is added to the inventory.
 func (v *inventory) watch(d ledger.Dump) ledger.Dump {
 	*v = inventory{map[ledger.Table]int64{}, map[ledger.Table]hash.Hash{}, audit.Genesis}
 	for _, table := range tables {
@@ -62,7 +62,7 @@ func (v *inventory) add(item ledger.Item) error {
 	return nil
 }
 
-// compare reads the target, and returns an error unless it has the same records.
+// compare reads the target, and returns an error unless its records match the inventory.
 func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) error {
 	var got inventory
 	if err := got.watch(target)(ctx, func(ledger.Item) error { return nil }); err != nil {

@@ -6,10 +6,12 @@
 // target opens, and a random token ties the two steps together:
 //
 //	To PostgreSQL                            To the file
-//	1. the database is Arriving with token   1. the database is Leaving with token
-//	2. copy and compare                      2. copy to a file that is fenced with token, and compare
-//	3. the file is fenced with token         3. the database is Left with token
-//	4. the database is Live                  4. the fence is removed
+//	1. set "arriving", with the token        1. set "leaving", with the token
+//	2. copy and compare                      2. copy to a file fenced with the token, and compare
+//	3. fence the file with the token         3. set "left", with the token
+//	4. set "live"                            4. remove the fence
+//
+// The quoted names are values of postgres.State. A fenced file has a mark that stops any planed from serving it.
 //
 // After an interruption before step 3, the source has all data, and the next run starts again with a new token.
 // After step 3, both sides have the same token, and the next run does only step 4.
@@ -39,7 +41,7 @@ import (
 // Schema names the Report document.
 const Schema = "fleet.plane-migrated/v1"
 
-// Report describes a move.
+// Report is the result of a move.
 type Report struct {
 	Schema string `json:"schema"`
 	Store  string `json:"store"` // where the plane is now: "postgres" or "file"
@@ -48,7 +50,7 @@ type Report struct {
 	Head   *wire.AuditHead `json:"audit_head"`
 }
 
-// Options describe a move.
+// Options are the options of ToPostgres and ToFile.
 type Options struct {
 	Dir     string
 	DSNFile string
@@ -58,10 +60,10 @@ type Options struct {
 	interrupt func() error // for tests: called between two steps
 }
 
-// move is one run.
+// move holds the state of one call to ToPostgres or ToFile.
 type move struct {
 	Options
-	path   string // of the store's file
+	path   string // path of the bbolt file
 	db     *postgres.Database
 	status postgres.Status
 	report Report
@@ -127,7 +129,7 @@ func (m *move) set(ctx context.Context, state postgres.State, token string) erro
 	return err
 }
 
-// openFile opens a store's file. It waits for a paused plane to finish its requests.
+// openFile opens a bbolt file. It waits up to a minute for a pausing plane to release the file.
 func openFile(ctx context.Context, path string) (*bolt.Store, error) {
 	for end := time.Now().Add(time.Minute); ; {
 		s, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true, Fenced: true}) // waits a second for the lock
@@ -148,7 +150,7 @@ func (m *move) toPostgres(ctx context.Context) error {
 		if same, err := m.sameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
 			return cmp.Or[error](err, moved)
 		}
-		return datadir.SetDSNFile(m.Dir, m.DSNFile) // the file may have a new path
+		return datadir.SetDSNFile(m.Dir, m.DSNFile) // the DSN file may have been moved
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
@@ -194,7 +196,7 @@ func (m *move) toFile(ctx context.Context) error {
 	case used == "":
 		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
 	}
-	if same, err := m.sameDSN(used); !same { // a copy of the database could bring deleted machines back
+	if same, err := m.sameDSN(used); !same { // an outdated copy of the database could bring deleted machines back
 		return cmp.Or[error](err, refuse("the plane uses another connection string").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {
@@ -207,7 +209,7 @@ func (m *move) toFile(ctx context.Context) error {
 			func() error {
 				err := m.fetch(ctx, token)
 				if err != nil {
-					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this fails too, the plane waits for the next run
+					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this fails too, the plane is unavailable until the move is repeated
 				}
 				return err
 			},
@@ -248,7 +250,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 }
 
 func (m *move) unfence(ctx context.Context) error {
-	elsewhere := refuse("the plane has left this database, but not for %s", m.Dir).
+	elsewhere := refuse("the plane has left this database, but did not move to %s", m.Dir).
 		WithHint("use the data directory in which planed migrate --to or planed restore ran")
 	file, err := openFile(ctx, m.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -263,7 +265,7 @@ func (m *move) unfence(ctx context.Context) error {
 	return file.Fence("")
 }
 
-// sameDSN reports whether a file has the connection string of this move.
+// sameDSN reports whether the given file contains the same connection string as m.DSNFile.
 func (m *move) sameDSN(file string) (bool, error) {
 	theirs, err := postgres.ReadDSN(file)
 	if err != nil {

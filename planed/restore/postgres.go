@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/planed/store/postgres"
 )
 
-// A PostgreSQL plane is restored to a file, like any other plane. Its database is then the previous store: it
-// keeps its data, but no replica serves it again. If the restore is interrupted after the database was retired,
-// no store serves until the restore is repeated.
+// A PostgreSQL plane is restored to a file, like any other plane. The restore retires the database, which
+// keeps its data, but is never served again. If the restore is interrupted after that step, the plane cannot
+// run until the restore is repeated.
 
 // Values of Report.Database.
 const (
@@ -24,7 +24,7 @@ const (
 	DatabaseUnusable = "unusable" // the restore could not retire the database
 )
 
-// retire closes the plane's database for all replicas, if the plane has one. If that fails, replicas may still
+// retire marks the plane's database, if any, so that no replica uses it. If that fails, replicas may still
 // serve the database, so a person must confirm that it is lost.
 func (o Options) retire(ctx context.Context, r *Report) error {
 	dsnFile, err := datadir.DSNFile(o.Dir)

@@ -109,7 +109,7 @@ type Options struct {
 	Backup string // backup file
 	Audit  string // copy of the audit log, one JSON entry per line
 	Accept bool   // accept that later deletions are lost; exactly one of Audit and Accept is set
-	// DatabaseLost lets the restore continue if it cannot close the PostgreSQL database of the plane.
+	// DatabaseLost lets the restore continue if it cannot retire the plane's PostgreSQL database.
 	DatabaseLost bool
 	Now          func() time.Time
 }
@@ -119,7 +119,7 @@ const actor = "local:restore"
 
 // Run restores a backup. If it returns an error, the store is unchanged.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	release, err := datadir.Lock(o.Dir) // a replica holds no lock on the file
+	release, err := datadir.Lock(o.Dir) // detects a running replica, which does not lock plane.db
 	if err != nil {
 		return nil, fault.Of(err).WithHint("stop planed first")
 	}

@@ -19,16 +19,16 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// A plane pauses while planed migrate moves its store. The Server ends as it does after SIGTERM, but its
-// sockets stay open, and a stand-in answers 503 on them. A new Server then takes the sockets over, so no
+// A plane pauses while planed migrate moves its store. The Server stops as it does after SIGTERM, but its
+// sockets stay open, and a stub server answers 503 on them. A new Server then takes the sockets over, so no
 // connection is refused.
 
-// ErrPaused is the result of Run after Pause. The caller must call Resume.
+// ErrPaused is returned by Run after a call to Pause. The caller of Run must then call Resume.
 var ErrPaused = errors.New("the plane is paused")
 
 // Pause implements admin.Service.
 func (s *Server) Pause(ctx context.Context, dsnFile string) error {
-	if dsnFile != "" { // a service sees other files and variables than the shell of planed migrate
+	if dsnFile != "" { // the service may not see the same files and environment as planed migrate
 		db, err := datadir.Connect(s.opts.Dir, dsnFile)
 		if err == nil {
 			defer db.Close()
@@ -43,7 +43,7 @@ func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 	return nil
 }
 
-// listenKept is like listenTCP, for a socket that stays open during a pause.
+// listenKept is like listenTCP, but reuses the socket if it was kept open during a pause.
 func (s *Server) listenKept(addr, flag string) (l net.Listener, err error) {
 	if kept := s.opts.kept[addr]; kept != nil {
 		l, err = duplicate(kept)
@@ -63,7 +63,7 @@ func duplicate(l net.Listener) (net.Listener, error) {
 	return net.FileListener(f)
 }
 
-// standIn answers all requests with 503 and reports to the watchdog, until s.relieve is called.
+// standIn answers all requests with 503 and notifies the systemd watchdog, until s.relieve is called.
 func (s *Server) standIn() {
 	o := s.opts
 	o.Log.Info("pausing for planed migrate")
@@ -122,7 +122,8 @@ func rest(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Resume waits until planed migrate has ended and a store opens. It returns the next Server, or nil if ctx ends.
+// Resume waits until planed migrate has exited and the store can be opened. It returns a new Server, or nil
+// if ctx ends first.
 func (s *Server) Resume(ctx context.Context) *Server {
 	defer s.relieve()
 	o, last := s.opts, ""

@@ -11,17 +11,17 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// A file is fenced while another store holds the plane. Its format is then raised by formatFence, so that no
-// planed of any version serves the outdated rows.
+// formatFence is added to a file's format version while the plane's data lives in another store. Such a file is
+// called fenced. Every version of planed refuses to serve it, because its rows may be outdated.
 const formatFence = 1000
 
-// metaFence is the key that holds the token of the move that fenced the file.
+// metaFence is the key of the fence token, which identifies the run of planed migrate that fenced the file.
 var metaFence = []byte("fence")
 
 // ErrFenced is the error for opening a fenced file without Options.Fenced or Options.Backup.
 var ErrFenced = errors.New("the plane has moved from this file to PostgreSQL")
 
-// FenceOf returns the token with which a file is fenced, or "".
+// FenceOf returns a file's fence token, or "" if the file is not fenced.
 func FenceOf(path string) (token string, err error) {
 	if err := new(survey).closedFile(path); err != nil {
 		return "", err
@@ -47,7 +47,7 @@ func tokenOf(db *bbolt.DB) (token string) {
 	return token
 }
 
-// Fence fences the file with a token. The empty token removes the fence.
+// Fence marks the file so that no plane serves it, and records the token. An empty token removes the fence.
 func (s *Store) Fence(token string) error {
 	return s.submit(context.Background(), func(t *tx) error { return t.fence(token) })
 }
@@ -63,7 +63,7 @@ func (t *tx) fence(token string) error {
 	return t.put(bucketMeta, metaFormat, binary.BigEndian.AppendUint32(nil, has))
 }
 
-// Dump is a ledger.Dump of the file. It leaves out values that are not flushed.
+// Dump implements ledger.Dump. It omits values that have not been flushed to the file yet.
 func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	return s.db.View(func(raw *bbolt.Tx) error {
 		t := &tx{Tx: raw, s: s}
@@ -121,14 +121,14 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 	})
 }
 
-// builder is the state of Build. It lasts for all transactions.
+// builder holds the state that Build carries from one transaction to the next.
 type builder struct {
 	tx
-	seen []byte // the page with the check time of the newest row
+	seen []byte // the page of last-check times that is being filled
 }
 
 func (b *builder) add(item ledger.Item) error {
-	b.Bucket([]byte(item.Table)).FillPercent = 0.9 // the keys ascend, so a page that was split gets no more of them
+	b.Bucket([]byte(item.Table)).FillPercent = 0.9 // keys arrive in order, so pages need little spare room
 	switch item.Table {
 	case ledger.Facts:
 		switch key := string(item.Key); {

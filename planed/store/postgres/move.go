@@ -15,10 +15,10 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// State says whether a database holds a plane. Replicas use only a Live one.
+// State says whether a database holds a plane. Replicas serve a database only in the state "live".
 type State string
 
-// The states, in the order in which a database passes them.
+// The states, in the order in which a database goes through them.
 const (
 	Empty    State = "empty"
 	Arriving State = "arriving"
@@ -27,7 +27,7 @@ const (
 	Left     State = "left"
 )
 
-// Err says why a database in this state serves no plane.
+// Err returns the reason why a database in this state cannot be served, or nil if it can.
 func (s State) Err() error {
 	switch s {
 	case Live:
@@ -48,10 +48,10 @@ type Status struct {
 
 var errOtherMove = errors.New("another planed migrate has changed the database")
 
-// Database is a database in any State, for package migrate.
+// Database gives the packages migrate and restore access to a database, whatever its state.
 type Database struct{ s *Store }
 
-// Connect prepares the connections to the database of the plane that origin identifies.
+// Connect prepares the connections to a plane's database. "origin" identifies the plane.
 func Connect(dsn secret.Text, origin string) (*Database, error) {
 	s, err := connect(dsn, Options{Origin: origin, patient: true})
 	if err != nil {
@@ -64,12 +64,13 @@ func Connect(dsn secret.Text, origin string) (*Database, error) {
 // Close closes the connections.
 func (d *Database) Close() { d.s.disconnect() }
 
-// Dump is a ledger.Dump.
+// Dump implements ledger.Dump.
 func (d *Database) Dump(ctx context.Context, f func(ledger.Item) error) error {
 	return d.s.Dump(ctx, f)
 }
 
-// Status applies missing migrations and returns the status. It creates the first tables only if create is true.
+// Status applies pending schema migrations and returns the status. In an empty database, it creates the tables
+// only if "create" is true.
 func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
 	if err := d.s.migrate(ctx, create); errors.Is(err, ErrEmpty) {
 		return Status{State: Empty}, nil
@@ -80,7 +81,7 @@ func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
 	return p.Status, err
 }
 
-// Serving reports whether a replica writes heartbeats. It watches them for up to five seconds.
+// Serving reports whether any replica is using the database. It waits up to five seconds for a heartbeat.
 func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
 	err = d.s.run(ctx, reading, func(t *tx) error {
 		first, clock := t.readEpoch()
@@ -94,7 +95,8 @@ func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
 	return serving, err
 }
 
-// Set changes the status if it is still from. It waits for the running changes of all replicas.
+// Set changes the status if it still equals "from". It first waits for all replicas to finish the changes
+// that are in progress.
 func (d *Database) Set(ctx context.Context, from, to Status) error {
 	return d.in(ctx, locking, from, func(t *tx) error {
 		t.plane.Status = to
@@ -113,7 +115,8 @@ func (d *Database) in(ctx context.Context, m mode, want Status, f func(*tx) erro
 
 var loading = mode{begin: beginWrite, lock: true, limit: 2 * time.Minute, idle: time.Minute}
 
-// Load replaces the content of a database that is Arriving with this token.
+// Load replaces the content of the database with a dump. The database must be in the state "arriving", with
+// the given token.
 func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) error {
 	mine := Status{Arriving, token}
 	err := d.in(ctx, loading, mine, func(t *tx) error {
@@ -143,7 +146,7 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	})
 }
 
-// loader is the state of Load between two groups: the queue of orders that was read last.
+// loader holds the order queue that Load is reading, because one machine's queue can span groups of items.
 type loader struct {
 	machine string
 	queue   []order.Entry
@@ -187,7 +190,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	return nil
 }
 
-// loadItem passes the rows of an item to add, and updates the totals.
+// loadItem converts an item to table rows, calls add() for each row, and updates the totals.
 func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
 	switch key := string(item.Key); {
 	case item.Table == ledger.Facts && key == ledger.FactAlive:
