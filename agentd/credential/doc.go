@@ -36,8 +36,7 @@
 // credential.previous changes only in step 4, when n+1 has worked. The machine therefore keeps n-1
 // until n+1 has worked. A plane that was restored from a backup one generation old accepts only the
 // credential in credential.previous. The machine presents this credential after the plane has
-// refused the others. If the plane accepts it, the machine sends the digest of the later generation
-// again.
+// refused the others. If the plane accepts n-1, the machine sends the digest of n again.
 //
 // # Several forgotten rotations
 //
@@ -47,8 +46,8 @@
 // for a day. The machine presents this copy after the plane has refused the other credentials. The copy changes
 // only when the plane has accepted a later generation for a day.
 //
-// If the plane accepts credential.lasting, the machine sends the digest of the following generation
-// again, as above. If the following generation is no longer on the disk, the machine cannot rotate
+// Suppose that credential.lasting holds generation k. If the plane accepts k, the machine sends the
+// digest of k+1 again. If k+1 is no longer on the disk, the machine cannot rotate
 // yet. It keeps all files until the plane has accepted credential.lasting for another day. Then it
 // makes credential.lasting the current credential again, deletes the later ones, and can rotate as
 // usual.

@@ -126,7 +126,7 @@ func (c *conn) deliver(framed []byte, at int64, end spool.Position, until time.T
 	}
 	defer func() { <-o.lock }()
 	switch {
-	case o.next != nil && end.Offset >= 0 && o.next.At() >= end.Offset: // send has already read it from the spool
+	case o.next != nil && end.Offset >= 0 && o.next.At() >= end.Offset: // send() has already read this output from the spool
 		return until
 	case o.next == nil || o.next.At() != at || len(o.unsent) > 0 || end.Offset < 0:
 		c.wakeSender()

@@ -200,21 +200,21 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 		return bad("lines must be from 0 to %d", wire.MaxLogLines)
 	}
 	if req.Lines > 0 && req.Kind != wire.RequestLogs {
-		return bad(`"lines" needs kind logs`)
+		return bad(`"lines" can be used only if "kind" is "logs"`)
 	}
 	older := req.OlderThanS
 	if !(older >= 0 && older <= maxAge.Seconds()) {
 		return bad("older_than_s must be from 0 to %g", maxAge.Seconds())
 	}
 	if older > 0 && req.Kind != wire.RequestRotate {
-		return bad("older_than_s needs kind rotate")
+		return bad(`"older_than_s" can be used only if "kind" is "rotate"`)
 	}
 	kind, err := machine.ParseKind(req.CredentialKind)
 	switch {
 	case err != nil:
 		return bad("credential_kind must be %s or %s, not %.64q", wire.KindBearer, wire.KindMTLS, req.CredentialKind)
 	case kind != identity.NoKind && req.Kind != wire.RequestRotate:
-		return bad("credential_kind needs kind rotate")
+		return bad(`"credential_kind" can be used only if "kind" is "rotate"`)
 	case kind == identity.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}

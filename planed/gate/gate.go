@@ -269,7 +269,7 @@ func (g *Gate) Make(version int64) (rotation.Holding, error) {
 			return rotation.Holding{}, err
 		}
 		if f.secondary == nil || f.secondary.version != version {
-			return rotation.Holding{}, errors.New("cannot write the new gate token: the file does not contain it after writing")
+			return rotation.Holding{}, errors.New("the new gate token was written to the secondary file, but is no longer there")
 		}
 	}
 	g.Hold(f)

@@ -117,7 +117,8 @@ type Options struct {
 // actor names the restore in the audit log.
 const actor = "local:restore"
 
-// Run restores a backup. If it returns an error, the store is unchanged.
+// Run restores a backup. If it returns an error, no data is lost. However, it may already have closed
+// the previous database for all replicas.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	release, err := datadir.Lock(o.Dir) // detects a running replica, which does not lock plane.db
 	if err != nil {

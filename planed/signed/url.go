@@ -266,7 +266,8 @@ func (u *URL) Erase(keep int64) error {
 	return nil
 }
 
-// Only reports whether plane.json lists this version's URL as current and the retired URL as former.
+// Only returns true if this version's URL is the current URL in plane.json. After an aborted rotation, the
+// abandoned URL must also be in the list of former URLs.
 func (u *URL) Only(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -56,7 +56,7 @@ func (e *NoKeyError) Error() string { return e.Key + " is not a key of this pers
 const MaxKeys = 32
 
 // MaxTokens is the maximum number of tokens per person, including those that expired within the last 30 days.
-// Changing a token or person reads all tokens, so their number must stay small.
+// The store reads all tokens whenever it changes a token or a person, so the limit is low.
 const MaxTokens = 1000
 
 // Key is one SSH key of a person.

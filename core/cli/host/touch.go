@@ -40,7 +40,7 @@ func wantsTouch(err error) bool {
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
 
-// securityKey selects a security key from the ssh-agent, preferring the login key. Otherwise, exactly one
+// securityKey returns the login key if it is a security key in the ssh-agent. Otherwise, exactly one
 // security key must be loaded. done() closes the connection to the ssh-agent.
 func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err error) {
 	held, done, err := e.heldKeys()

@@ -52,7 +52,7 @@ func (s *Store) initUses() {
 }
 
 // own removes the prefix from a key. ok is false if the key belongs to another
-// kind.
+// kind of material.
 func (u *uses) own(key []byte) (rest string, ok bool) {
 	if u.prefix == "" {
 		return string(key), len(key) == 4 || strings.HasPrefix(string(key), callerKey)

@@ -24,7 +24,7 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			defer h.mu.Unlock()
 			switch {
 			case h.calls == 0:
-				return fmt.Errorf("%s does nothing on the machine (its error: %v)", name, err)
+				return fmt.Errorf("%s does nothing on the machine (it made no Host calls, and returned: %v)", name, err)
 			case err == nil:
 				return fmt.Errorf("%s reports success although the machine is unreachable", name)
 			}
