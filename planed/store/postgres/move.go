@@ -122,7 +122,11 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	err := d.in(ctx, loading, mine, func(t *tx) error {
 		t.plane = planeRow{Status: mine, head: audit.Genesis}
 		t.exec(`UPDATE plane SET origin = $1`, d.s.opts.Origin)
-		return t.exec(`TRUNCATE machine, seen, audit, record, counter, held, renewal, request, used, report, shared`)
+		// TRUNCATE would be faster, but distributed databases do not run it as part of a transaction.
+		for name := range strings.FieldsSeq("machine seen audit record counter held renewal request used report shared") {
+			t.exec(`DELETE FROM ` + name)
+		}
+		return nil
 	})
 	if err != nil {
 		return err
@@ -138,12 +142,11 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	if err != nil {
 		return err
 	}
-	return d.in(ctx, loading, mine, func(t *tx) error {
-		for _, table := range []table{machineTable, seenTable, auditTable, recordTable} {
-			t.exec(`ANALYZE ` + table.name)
-		}
-		return nil
-	})
+	for _, table := range []table{machineTable, seenTable, auditTable, recordTable} {
+		// Ignore the error: the database soon collects the statistics by itself.
+		d.s.run(ctx, mode{limit: loading.limit, unguarded: true}, func(t *tx) error { return t.exec(`ANALYZE ` + table.name) })
+	}
+	return nil
 }
 
 // loader holds the order queue that Load is reading, because one machine's queue can span groups of items.

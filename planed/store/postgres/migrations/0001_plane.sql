@@ -15,7 +15,7 @@ CREATE TABLE plane (
     machines bigint NOT NULL DEFAULT 0,
     tombstones bigint NOT NULL DEFAULT 0
 ) WITH (fillfactor = 50);
-INSERT INTO plane (one, version, oldest, state) VALUES (1, 1, 1, 'empty');
+INSERT INTO plane (one, version, oldest, state) VALUES (1, 0, 1, 'empty');
 
 CREATE TABLE epoch (
     one bigint PRIMARY KEY CHECK (one = 1),
