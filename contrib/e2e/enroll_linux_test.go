@@ -37,6 +37,7 @@ type enrolling struct{ done chan error }
 
 func (w *world) enroll(h *lab.Host, account string, flags ...string) *enrolling {
 	w.t.Helper()
+	w.sh(h, account, "rm -f ~/enroll.out ~/enroll.err") // otherwise, enrollStatus could read the output of the previous run
 	e := &enrolling{done: make(chan error, 1)}
 	go func() { // this goroutine ends with the command: after ten minutes at the latest, or when the host stops
 		out, err := h.Exec(w.t.Context(), account, "sh", "-c",
@@ -107,7 +108,6 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	first := w.enrollStatus(h, "dana", "waiting")
 	w.sh(h, "dana", "pkill -9 -u dana -x agentd")
 	<-e.done
-	w.sh(h, "dana", "rm enroll.out")
 	e = w.enroll(h, "dana")
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.fails(5, "no machine waits", "approve", first.Code, "--yes")
@@ -144,7 +144,6 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	}
 
 	// Enrolling again needs no approval and creates no second machine.
-	w.sh(h, "dana", "rm enroll.out enroll.err")
 	if err := <-w.enroll(h, "dana").done; err != nil {
 		t.Errorf("want a successful second enroll, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
@@ -173,7 +172,6 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 		}
 		return nil
 	})
-	w.sh(h, "dana", "rm enroll.out enroll.err")
 	e = w.enroll(h, "dana")
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.must("fleet", "approve", doc.Code, "--yes", "--name", "box2")
