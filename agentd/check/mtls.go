@@ -37,11 +37,11 @@ type MutualPlane interface {
 // the worker does that.
 type MutualTLS struct {
 	Certs *certificate.Store
-	// Dial makes a client for the listener at url. At each handshake, the client presents the
+	// Dial makes a client for the listener at url. With each request, the client presents the
 	// certificate that source() returns.
 	Dial func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (MutualPlane, error)
 
-	presented atomic.Pointer[tls.Certificate] // the certificate that the next handshake presents
+	presented atomic.Pointer[tls.Certificate] // the certificate that the next request presents
 
 	// Only Run's goroutine uses these fields.
 	next       candidate // what to present next

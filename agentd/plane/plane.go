@@ -23,7 +23,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -45,14 +44,11 @@ const (
 
 // Client talks to one plane. It is safe for concurrent use.
 type Client struct {
-	base  string
-	gate  string
-	roots *x509.CertPool // nil means the system's roots
-	http  *http.Client
-	// `source` returns the certificate to present at the next handshake. The field is nil if the client uses a
-	// bearer token. `shown` is the certificate that was presented last.
-	source func() *tls.Certificate
-	shown  atomic.Pointer[tls.Certificate]
+	base   string
+	gate   string
+	roots  *x509.CertPool // nil means the system's roots
+	http   *http.Client
+	mutual bool // the client presents a certificate instead of a bearer token
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
@@ -67,7 +63,7 @@ func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Cli
 }
 
 // NewMutual returns a client that authenticates with a client certificate to the listener at url. Each
-// handshake presents the certificate that source() returns. A connection that was opened with another
+// request presents the certificate that source() returns. A connection that was opened with another
 // certificate is not used again.
 func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
 	tr, err := transport(p, via)
@@ -75,16 +71,8 @@ func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting,
 		return nil, err
 	}
 	p.URL = url
-	c := Over(tr, p, gate)
-	c.source, c.roots = source, tr.TLSClientConfig.RootCAs
-	tr.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		cert := source()
-		if cert == nil {
-			return nil, errors.New("this machine has no client certificate")
-		}
-		c.shown.Store(cert)
-		return cert, nil
-	}
+	c := Over(&mutualTransport{template: tr, source: source}, p, gate)
+	c.mutual, c.roots = true, tr.TLSClientConfig.RootCAs
 	return c, nil
 }
 
@@ -283,11 +271,8 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	}
 	// Over a connection with a client certificate, the bearer token is sent only to
 	// request another certificate.
-	if c.source == nil || path == wire.PathCertificate {
+	if !c.mutual || path == wire.PathCertificate {
 		req.Header.Set("Authorization", "Bearer "+cred.Machine+"."+cred.Secret.Reveal())
-	}
-	if c.source != nil && c.shown.Load() != c.source() {
-		c.Close()
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")

@@ -76,7 +76,7 @@ func TestScenarios(t *testing.T) { // R9, R19
 		wg.Go(func() { sound(s.name, s) })
 	}
 	wg.Go(func() { sound("replicas", scenarios[1], "-replicas", "3") })
-	// With mutual TLS, rotations in quick succession can cost a check. See docs/load.md.
+	// With mutual TLS, a restart during a rotation can cause a refusal. See docs/load.md.
 	wg.Go(func() {
 		t.Run("no check is refused", func(t *testing.T) {
 			if r := small(t, planed, scenarios[1], "-mtls", "0"); r.Wrong.Refused > 0 {
