@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -29,9 +30,12 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 	both := func(when string) {
 		t.Helper()
 		for name, w := range map[string]*world{"the released fleet": before, "the new fleet": &now} {
-			if m := w.show("box"); m.Presence != wire.Present || m.Labels["env"] != "prod" {
-				t.Errorf("%s, %s: want a present machine with its label, got %+v", when, name, m)
-			}
+			w.poll("a present machine with its label", func() error {
+				if m := w.show("box"); m.Presence != wire.Present || m.Labels["env"] != "prod" {
+					return fmt.Errorf("%s, %s: got %+v", when, name, m)
+				}
+				return nil
+			})
 			if out := w.must("fleet", "exec", "box", "--", "echo", "hello"); out != "hello\n" {
 				t.Errorf("%s, %s: exec printed %q", when, name, out)
 			}

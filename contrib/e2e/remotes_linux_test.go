@@ -262,9 +262,7 @@ func (r remote) works(w *world, h *lab.Host) {
 		w.t.Errorf("an update with nothing to do: %s", out)
 	}
 	w.must("fleet", "uninstall", name)
-	if left := w.sh(h, "root", "find "+ssh.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise' || true"); left != "" {
-		w.t.Errorf("the uninstall left: %s", left)
-	}
+	w.nothing(h, "root", "find "+ssh.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise'")
 }
 
 func (w *world) stepSays(doc wire.Test, step, words string) {

@@ -135,10 +135,14 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.poll("the next generation", generation(before+1))
 	})
 
-	// R20: the machine keeps the current and the previous generation.
-	files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && grep -ho '"generation":[0-9]*' credential credential.previous && ls`)
+	// R20: the machine keeps the current and the previous generation. It renames its files only after
+	// the plane has accepted the new one.
 	g := w.show("box").Credential.Generation
-	if want := fmt.Sprintf("\"generation\":%d\n\"generation\":%d\n", g, g-1); !strings.HasPrefix(files, want) || strings.Contains(files, "credential.next") || strings.Contains(files, ".damaged") {
-		t.Errorf("want only the files of generation %d and the previous one, got %s", g, files)
-	}
+	w.poll("the credential files", func() error {
+		files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && grep -ho '"generation":[0-9]*' credential credential.previous && ls`)
+		if want := fmt.Sprintf("\"generation\":%d\n\"generation\":%d\n", g, g-1); !strings.HasPrefix(files, want) || strings.Contains(files, "credential.next") || strings.Contains(files, ".damaged") {
+			return fmt.Errorf("want only the files of generation %d and the previous one, got %s", g, files)
+		}
+		return nil
+	})
 }

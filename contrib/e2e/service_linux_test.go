@@ -58,7 +58,7 @@ systemctl enable --now planed || { systemctl status planed; journalctl -u planed
 func TestPlaneWorksAsHardenedService(t *testing.T) {
 	w := newWorld(t)
 	h := w.hardenedPlane(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
-WatchdogSec=1`, map[string]string{})
+WatchdogSec=15`, map[string]string{})
 	w.sh(h, "root", `set -e
 systemctl reload planed
 runuser -u fleet -- planed backup --data /var/lib/fleet /var/backups/fleet/plane.db

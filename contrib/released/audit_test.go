@@ -51,7 +51,7 @@ func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	data, key, url := filepath.Join(dir, "data"), filepath.Join(dir, "key"), "https://"+addr
-	must(old, "old", "planed", "init", "--data", data, "--url", url, "--owner", "dana")
+	created := must(old, "old", "planed", "init", "--data", data, "--url", url, "--owner", "dana")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).CombinedOutput(); err != nil {
 		t.Fatal(err, string(out))
 	}
@@ -67,11 +67,14 @@ func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {
 	if err := port.Await(t.Context(), addr); err != nil {
 		t.Fatal(err, log.String())
 	}
+	login := func(printed string) []string {
+		_, pin, _ := strings.Cut(printed, "ca_pin")
+		return []string{"login", url, "--ca-pin", strings.Fields(pin)[0], "--key", key}
+	}
+	must(old, "old", "fleet", append(login(created), "--invite-file", filepath.Join(data, "owner.invite"))...)
+	// The socket for the status opens after the port, but before the plane answers a login.
 	status := must(now, "now", "planed", "status", "--data", data)
-	_, pin, _ := strings.Cut(status, "ca_pin")
-	login := []string{"login", url, "--ca-pin", strings.Fields(pin)[0], "--key", key}
-	must(old, "old", "fleet", append(login, "--invite-file", filepath.Join(data, "owner.invite"))...)
-	must(now, "now", "fleet", login...)
+	must(now, "now", "fleet", login(status)...)
 	must(old, "old", "fleet", "audit", "verify")
 	must(now, "now", "fleet", "audit", "verify")
 
