@@ -374,6 +374,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	})
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+	w.nothing(h, "dana", "pgrep -x agentd") // the agent answers until it exits
 	w.fails(9, "stopped by a person", "restart", "box")
 	w.sh(h, "dana", "ls "+dataGlob+"/latch && ! pgrep -x agentd")
 	w.must("fleet", "start", "box")

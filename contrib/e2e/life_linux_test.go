@@ -364,6 +364,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 
 	t.Run("uninstall deletes the record of a machine whose files are gone", func(t *testing.T) {
 		w.must("fleet", "stop", "box")
+		w.nothing(h, "dana", "pgrep -x agentd") // the agent writes files until it exits
 		w.sh(h, "dana", "rm -r "+dataGlob)
 		w.must("fleet", "uninstall", "box")
 		if n := len(w.machines()); n != 0 {
@@ -400,6 +401,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 	text := string(<-seen)
 
 	data := strings.TrimSpace(w.sh(h, "dana", "echo ~/.local/share/fleet-agent/*"))
+	w.nothing(h, "dana", "cd "+data+" && [ -e credential.previous ] && [ ! -e credential.next ] || echo the first rotation has not ended")
 	var secrets []string
 	for _, f := range []string{"credential", "credential.previous"} {
 		var c wire.Credential

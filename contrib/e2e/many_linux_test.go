@@ -211,6 +211,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 
 	t.Run("a stopped machine does not affect the others", func(t *testing.T) {
 		w.must("fleet", "stop", "box-2")
+		w.nothing(h, "erin", "pgrep -u erin -x agentd") // the agent answers until it exits
 		r := w.fails(3, "", "exec", "--all", "--jsonl", "--", "true")
 		if m := parseMany(t, r.out); !m.results["box-1"].OK || m.results["box-2"].Exit != 255 || m.results["box-2"].Error.Code != "stopped" {
 			t.Errorf("want a success, and an error because box-2 is stopped, got %s", r)

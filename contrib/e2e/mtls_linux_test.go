@@ -73,10 +73,13 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		t.Errorf("want a present machine with a certificate, got %+v", up)
 	}
 	lives("up")
-	if files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && stat -c '%a %n' certificate* && current/agentd status --json`); !strings.HasPrefix(files, "600 certificate\n{") ||
-		!strings.Contains(files, `"credential_kind": "mtls"`) {
-		t.Errorf("want the files and the kind of an mTLS credential, got %s", files)
-	}
+	w.poll("the agent to promote its key", func() error { // the plane records the move first
+		if files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && stat -c '%a %n' certificate* && current/agentd status --json`); !strings.HasPrefix(files, "600 certificate\n{") ||
+			!strings.Contains(files, `"credential_kind": "mtls"`) {
+			return fmt.Errorf("want the files and the kind of an mTLS credential, got %s", files)
+		}
+		return nil
+	})
 	w.poll("a renewed certificate", func() error {
 		if m := w.show("box"); !m.Credential.ExpiresAt.After(up.Credential.ExpiresAt.Time) || m.Presence != wire.Present {
 			return fmt.Errorf("%+v", m.Credential)
