@@ -8,10 +8,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -23,6 +21,7 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -49,25 +48,13 @@ type machine struct {
 	seq    uint64
 }
 
-func freeAddr() (string, error) {
-	for range 100 {
-		// The port is closed here before planed opens it. It is below the range from which the
-		// system picks free ports, so that no other program gets it in between.
-		addr := fmt.Sprintf("127.0.0.1:%d", 10240+mathrand.IntN(32768-10240))
-		if l, err := net.Listen("tcp", addr); err == nil {
-			return addr, l.Close()
-		}
-	}
-	return "", errors.New("there is no free port")
-}
-
 // steady and quick are check intervals. With steady, machines stay present during a script. With
 // quick, they are absent after 6 s.
 const steady, quick = "10m", "500ms"
 
 // newPlane creates and starts a plane with the interval steady.
 func newPlane(ctx context.Context, dir string) (*plane, error) {
-	addr, err := freeAddr()
+	addr, err := port.Reserve()
 	if err != nil {
 		return nil, err
 	}
