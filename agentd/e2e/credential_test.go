@@ -75,6 +75,9 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 
 func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	m, p, _ := installed(t)
+	p.Lock()
+	p.TestFloorS = 1 // if the first refusal takes longer than 0.3 floors, agentd may need a third one
+	p.Unlock()
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
 	p.Lock()
@@ -90,8 +93,8 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 			refused = append(refused, s)
 		}
 	}
-	if len(refused) != 2 || refused[1].At.Sub(refused[0].At) < 600*time.Millisecond {
-		t.Fatalf("%d refusals, want two at least 600 ms apart", len(refused))
+	if len(refused) != 2 || refused[1].At.Sub(refused[0].At) < 6*time.Second {
+		t.Fatalf("%d refusals, want two at least 6 s apart", len(refused))
 	}
 	m.waitFor("the mark on disk", func() bool { _, err := os.Stat(m.data + "/revoked"); return err == nil })
 	for _, f := range []string{"/credential", "/credential.previous"} {
@@ -219,6 +222,7 @@ func TestInstallNeverReplacesAWorkingCredential(t *testing.T) { // R6
 	m, p, doc := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	m.waitFor("the promotion on disk", func() bool { _, err := os.Stat(m.data + "/credential.next"); return os.IsNotExist(err) })
 	m.waitFor("the row on disk", func() bool { _, err := os.Stat(m.data + "/row.json"); return err == nil })
 	m.install(doc) // installing the same credential again changes nothing
 	other := doc

@@ -27,7 +27,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 		t.Fatal(err)
 	}
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "generation 2", isRotated)
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
@@ -152,7 +152,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 	for _, reason := range []string{wire.ReasonUpdate, wire.ReasonSignal} {
 		m, p, _ := installed(t)
 		m.start()
-		p.Await(t, "a check", isCheck)
+		p.Await(t, "generation 2", isRotated)
 		if reason != wire.ReasonSignal {
 			if _, err := m.client().Stop(ctx(t), reason); err != nil {
 				t.Fatal(err)
@@ -171,7 +171,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	m, p, _ := installed(t)
 	m.start()
-	first := p.Await(t, "a check", isCheck)
+	first := p.Await(t, "generation 2", isRotated)
 	c := m.client()
 	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true})
 	if err != nil {

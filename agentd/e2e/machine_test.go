@@ -108,12 +108,12 @@ func (m *machine) killSessionHosts() {
 		}
 		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); err != nil && pid > 1 {
 			kids, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+			syscall.Kill(pid, syscall.SIGKILL) // the host dies first, so that it cannot record the exit of its command
 			for _, k := range strings.Fields(string(kids)) {
 				var kid int
 				fmt.Sscan(k, &kid)
 				syscall.Kill(-kid, syscall.SIGKILL)
 			}
-			syscall.Kill(pid, syscall.SIGKILL)
 		}
 		f.Close()
 	}
@@ -287,3 +287,7 @@ func installed(t testing.TB) (*machine, *fakeplane.Plane, wire.Credential) {
 }
 
 func isCheck(s fakeplane.Seen) bool { return s.Path == wire.PathCheck && s.Status == 200 }
+
+// isRotated reports whether s is a check after the first rotation. If agentd restarts during that
+// rotation, the plane can refuse its new secret, and the next check follows only after 30 seconds.
+func isRotated(s fakeplane.Seen) bool { return isCheck(s) && s.Generation == 2 }

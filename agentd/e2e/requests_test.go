@@ -64,6 +64,7 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 	m.start()
 	m.waitFor("the second upload", func() bool { return attempts.Load() == 2 })
 	nextChecks(t, p, 2) // R17
+	p.Await(t, "generation 2", isRotated)
 	run := ""
 	for range 2 {
 		m.kill()

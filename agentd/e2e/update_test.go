@@ -64,7 +64,7 @@ func (m *machine) readHeld() string {
 func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "generation 2", isRotated)
 	next := m.addVersion("a", "")
 	m.writeHeld(next)
 	for _, bad := range []string{"", "../v", strings.Repeat("A", 64), strings.Repeat("c", 64)} {
@@ -116,7 +116,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "generation 2", isRotated)
 	mute := m.addVersion("b", "")
 	m.writeHeld(mute)
 	// Until the agent has logged the rollback, the plane answers only the checks of the old
