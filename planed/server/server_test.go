@@ -68,9 +68,10 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 			t.Errorf("%s stays open: %v", what, err)
 		}
 	}
+	fresh := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // each scrape must open a connection
 	scrape := func() {
 		t.Helper()
-		resp, err := http.Get("http://" + at + "/metrics")
+		resp, err := fresh.Get("http://" + at + "/metrics")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,6 +89,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	}
 	isClosed("the oldest of 17 connections", first)
 
+	s.guard.round() // the next connection is now younger than the others, so it is not closed to make room
 	slow := open()
 	io.WriteString(slow, "GET /metrics HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")
 	scrape()
