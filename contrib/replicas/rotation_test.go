@@ -195,7 +195,7 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.sql("DELETE FROM shared")
 	w.a.start()
 	w.write(w.b.dir+"/replica.key", oldKey)
-	w.fails("another replica.key", w.b.args()...)
+	w.fails("different replica.key", w.b.args()...)
 	w.write(w.b.dir+"/replica.key", read(w.a.dir+"/replica.key"))
 	w.write(w.b.dir+"/plane.json", beforeURL)
 	w.b.start()
