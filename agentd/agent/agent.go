@@ -259,6 +259,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Log.Info("stopped; the process keeps running and sends nothing, because the service manager would start it again")
 				continue
 			}
+			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !latch.Stop(a.Dirs).Present() {
+				continue // a person has started the agent again during the last check
+			}
 			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
 		case actionRestart:
