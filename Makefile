@@ -68,7 +68,7 @@ demo: ## run the main job on a host of its own, in under two minutes
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
 	contrib/demo/demo.sh
 
-test: ## run every test, in about 20 minutes
+test: ## run every test, in about 25 minutes
 	contrib/test.sh
 
 test-quick: ## run the tests that need no hosts and no root, in under two minutes

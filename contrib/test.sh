@@ -12,7 +12,7 @@ if [ "${1:-}" = quick ]; then
   # shellcheck disable=SC2086 # one word per package
   exec go run ./contrib/testrun $race -short $packages
 fi
-echo "All tests take about 20 minutes on two cores. For a quick run of under two minutes, use: make test-quick"
+echo "All tests take about 25 minutes on two cores. For a quick run of under two minutes, use: make test-quick"
 make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
