@@ -8,7 +8,7 @@ contrib/setup.sh test
 race=
 if [ "${RACE:-}" = 1 ]; then race=-race; CGO_ENABLED=1; export CGO_ENABLED; fi
 if [ "${1:-}" = quick ]; then
-  packages=$(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|clitest|core/ssh|planed/cli|plugins/catalog)(/|$)')
+  packages=$(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|clitest|core/ssh|planed/cli|planed/migrate|store/postgres|plugins/catalog)(/|$)')
   # shellcheck disable=SC2086 # one word per package
   exec go run ./contrib/testrun $race -short $packages
 fi
