@@ -20,7 +20,7 @@ import (
 )
 
 // A plane pauses while planed migrate moves its store. The Server stops as it does after SIGTERM, but its
-// sockets stay open, and a stub server answers 503 on them. A new Server then takes the sockets over, so no
+// sockets stay open, and a small server answers 503 on them. A new Server then takes the sockets over, so no
 // connection is refused.
 
 // ErrPaused is returned by Run after a call to Pause. The caller of Run must then call Resume.
