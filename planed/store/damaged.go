@@ -10,8 +10,8 @@ func (e *DamagedError) Error() string { return e.Path + " is damaged: " + e.Prob
 
 // Remains describes the readable part of a damaged store.
 type Remains struct {
-	// FirstEntry and LastEntry are the sequence numbers at the two ends of the newest valid chain of audit
-	// entries. Both are 0 if no entry is readable.
+	// FirstEntry and LastEntry are the first and last sequence numbers of the newest intact part of the audit
+	// log. Both are 0 if no entry is readable.
 	FirstEntry, LastEntry uint64
 	// LostEnd is true if the log may have had entries after LastEntry.
 	LostEnd bool

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// ErrFull means that there is no room for another request for approval. A new request can evict any request
-// that nobody has looked at, so this error occurs only if people have looked at all of them.
+// ErrFull means that the table of approval requests is full and none can be evicted. A request is protected from
+// eviction once a person has viewed it.
 var ErrFull = errors.New("too many machines are waiting for approval")
 
 // ErrNoCode is the answer to any code that matches no waiting machine. The answer does not say whether the code
@@ -27,8 +27,8 @@ func (e *BlockedError) Error() string {
 	return fmt.Sprintf("too many wrong codes; try again in %s", e.Wait.Round(time.Second))
 }
 
-// LivingError is the error for approving an installation whose credential has already been used successfully
-// (R23).
+// LivingError means that an installation cannot be approved again, because it is already admitted and has used
+// its credential successfully (R23).
 type LivingError struct{ Machine string }
 
 func (e *LivingError) Error() string {
@@ -61,9 +61,9 @@ type Polled struct {
 
 // Enrollments is the part of a store that handles machines waiting for approval.
 type Enrollments interface {
-	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or
-	// ErrFull. The request replaces any pending one from the same installation, and can evict others if the
-	// table is full (see enroll.Table). Enroll does not wait for the disk, because anybody can send requests.
+	// Enroll adds a request under the digest of its code. It returns ErrExists if the code is taken, or ErrFull.
+	// The request replaces any pending one from the same installation, and can evict others if the table is full
+	// (see enroll.Table). Enroll does not wait for a disk write, because its callers are unauthenticated.
 	Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error
 	// Look finds a waiting machine by the code that a person entered. If the code matches no machine, the
 	// failure is counted in the same transaction and the answer is ErrNoCode. A person over the limit gets a

@@ -24,8 +24,8 @@ type Lists interface {
 	// Census counts the selected machines. If label is not empty, it also counts them for each
 	// value of this label.
 	Census(ctx context.Context, sel Selection, label string) (Census, error)
-	// Labels returns at most limit sorted words that start with prefix. If prefix contains "=", the
-	// words are the labels in use, as KEY=VALUE. Otherwise, they are the keys in use.
+	// Labels returns up to limit completions for prefix, sorted. If prefix contains "=", they are existing
+	// labels in the form KEY=VALUE. Otherwise, they are existing label keys.
 	Labels(ctx context.Context, prefix string, limit int) ([]string, error)
 }
 

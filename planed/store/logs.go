@@ -21,9 +21,9 @@ var (
 // LogUpload is a machine's answer to a request for its log.
 type LogUpload struct {
 	MachineRequest
-	Request time.Time // timestamp of the request that the upload answers
-	// Content decodes the upload. It is called at most once, and only if the credential is accepted
-	// and the request is open.
+	Request time.Time // when the log was requested; identifies the request
+	// Content decodes the upload. It is called at most once, and only if the credential is accepted and the
+	// plane is still waiting for this log.
 	Content func() (packed []byte, truncated bool, err error)
 }
 

@@ -14,7 +14,7 @@ import (
 type OrderFilter struct {
 	Machine    string
 	ID         string
-	State      string    // evaluated as of OrderFilter.Now
+	State      string    // only orders that are in this state at the time OrderFilter.Now
 	Failed     bool      // see order.Order.Failed
 	EndedSince time.Time // only orders that have ended or expired since this time
 	Submitter  string
@@ -32,16 +32,16 @@ type MachineRequest struct {
 	Gap       time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 }
 
-// OrderOffer is the outcome of a claim.
+// OrderOffer is the result of ClaimOrder.
 type OrderOffer struct {
 	Standing identity.Standing // if it is neither Current nor Next, the claim was refused
 	Order    *order.Order      // nil if no order can start now
 	Sealed   []byte            // the encrypted text
 	More     bool              // another order can start now, too
-	Next     time.Duration     // how long the machine should wait before it asks again unprompted
+	Next     time.Duration     // how long the machine should wait before it polls for orders again
 }
 
-// OrderReported is the outcome of a report.
+// OrderReported is the result of ReportOrder.
 type OrderReported struct {
 	Standing identity.Standing // if it is neither Current nor Next, the report was refused
 	Order    *order.Order      // nil if there is no such order

@@ -10,8 +10,8 @@ import (
 
 // Errors returned when changing a person.
 var (
-	// ErrLastOwner is the error for a change that would leave no owner who can log
-	// in. After that, people could only be added on the host of the plane.
+	// ErrLastOwner is the error for a change that would leave no owner who can log in. Recovering from such a
+	// change would require access to the plane's host.
 	ErrLastOwner = errors.New("the plane would have no owner who can log in")
 	// ErrOwnsMachines is the error for removing a person who owns machines. The
 	// machines would belong to the next person who gets the same name.
@@ -28,8 +28,8 @@ var (
 	// ErrTooManyTokens is the error for creating a token for a person who has MaxTokens tokens.
 	ErrTooManyTokens = errors.New("a person can have at most 1000 automation tokens")
 	// ErrKeyRemoved is the error for accepting an invitation with a key that was removed from the invited
-	// person, for example after a theft. An invitation created on the plane's host does restore the key, in
-	// case it was a thief who removed it.
+	// person, for example after a theft. Invitations created on the plane's host are exempt, so that an
+	// administrator can restore a key that an attacker removed.
 	ErrKeyRemoved = errors.New("this key was removed from the person, and an invitation does not bring it back")
 	// ErrSessionEnded is the error for a change whose session or token ended while
 	// the request was running.
@@ -76,7 +76,7 @@ type PersonInfo struct {
 	Tokens   []string // names, sorted
 }
 
-// Invited is an open invitation.
+// Invited describes an invitation that has not been accepted yet.
 type Invited struct {
 	Person    string
 	Role      string
@@ -100,11 +100,11 @@ type PersonChange struct {
 	RemoveKey string // a fingerprint
 }
 
-// PersonChanged reports what ended because of a change.
+// PersonChanged reports what a PersonChange revoked or cancelled.
 type PersonChanged struct {
 	Sessions    int      // number of sessions that ended
 	Tokens      []string // names of tokens that ended
-	Invitations int      // number of voided invitations: those for the person and those that the person made
+	Invitations int      // number of voided invitations to or from the person
 	Keys        []string // fingerprints of the keys removed because of PersonChange.Since
 	Orders      int      // number of cancelled orders
 	// Distrusted lists the fingerprints of keys that machines should no longer trust: all of the person's keys

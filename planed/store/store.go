@@ -28,7 +28,7 @@
 //
 // Check, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
 // or issue (machine.Meter). Above the limit, they return a *LimitError. Only requests with an accepted
-// credential are charged, so nobody else can use up the credit of a machine.
+// credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
 
 import (
@@ -52,8 +52,9 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrExists   = errors.New("already exists")
 	ErrBusy     = errors.New("the store is overloaded")
-	// ErrStorage wraps an I/O error, for example from a full or read-only disk. The change is either
-	// complete or absent. It can be complete if a database connection broke during the commit.
+	// ErrStorage wraps an I/O error, for example from a full or read-only disk. A change is never partially
+	// applied. It may have been fully applied despite the error, if a database connection broke during the
+	// commit.
 	ErrStorage = errors.New("the store cannot write")
 	// ErrRefused is the error for a login whose key is unknown and whose invitation
 	// is unknown, used or expired. All of these cases get the same error.
@@ -64,7 +65,7 @@ var (
 	ErrAuditCopy = errors.New("the copy does not contain all audit entries that would be removed")
 )
 
-// NewerError is the error for a store that a newer version wrote.
+// NewerError means that the store was written by a newer version of planed.
 type NewerError struct {
 	Path     string
 	Has, Max int
@@ -74,8 +75,7 @@ func (e *NewerError) Error() string {
 	return fmt.Sprintf("%s was written by a newer planed: it has format %d, this planed supports formats up to %d; run the newer planed, or restore a backup made before the upgrade", e.Path, e.Has, e.Max)
 }
 
-// LimitError is the error for a machine that has used up its credit (machine.Meter).
-// Nothing was changed.
+// LimitError means that a machine exceeded its rate limit (see machine.Meter). The request changed nothing.
 type LimitError struct{ Wait time.Duration }
 
 func (e *LimitError) Error() string { return "this machine sends too many requests" }
@@ -114,7 +114,7 @@ type Rotation struct {
 	Gap        time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 }
 
-// Certification is a request to certify a key.
+// Certification is a machine's request for a client certificate.
 type Certification struct {
 	Machine string
 	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
@@ -135,12 +135,12 @@ type Admitted struct {
 
 // Machines is the part of a store that handles machines.
 type Machines interface {
-	// Check authenticates and records a check. A standing other than Current or Next is a
-	// refusal and not an error. An error from c.Body is returned unchanged.
+	// Check authenticates and records a check. A rejected credential is not an error: the result then has a
+	// Standing other than Current or Next. An error from c.Body is returned unchanged.
 	Check(ctx context.Context, c Check) (Checked, error)
-	// Known reports whether the proof belongs or once belonged to the machine, without reading the disk. The
-	// API uses it only to decide whether to read a large request. Methods that change something verify the
-	// proof again.
+	// Known reports whether "by" is a current or former credential of the machine, without reading the disk. The
+	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
+	// again.
 	Known(id string, by machine.Proof) bool
 	// Rotate stages the next credential. It returns an error from package identity if the rotation itself is
 	// refused.
@@ -178,7 +178,7 @@ type Certificates struct {
 type Rotations struct {
 	Requested int // machines that were asked to rotate and have not done so yet
 	Staged    int // machines whose next generation is staged, but was never used
-	Stuck     int // how many of these machines keep checking without finishing the rotation
+	Stuck     int // machines that keep sending checks but do not finish their rotation
 }
 
 // Change is a person's change to one machine. Exactly one of Rename, Label, Ask, Transfer and Delete
@@ -191,8 +191,7 @@ type Change struct {
 	Ask      *machine.Wish
 	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete   bool
-	// KeepOrders is for Transfer. If it is true, the new owner keeps the waiting orders of the
-	// machine. Otherwise, they are cancelled.
+	// KeepOrders makes a Transfer keep the machine's waiting orders. By default, they are cancelled.
 	KeepOrders bool
 }
 
@@ -281,21 +280,22 @@ type Token struct {
 // engine needs.
 type Material interface {
 	rotation.Store
-	// Material authenticates a machine that fetches material, using the machine's current row. A standing other
-	// than Current or Next is a refusal. The first use of the next generation makes it the current one.
+	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
+	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
+	// first use.
 	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error)
-	// MachineUsed and CallerUsed count one use of the retiring version of a kind of material.
-	// MachineUsed is for a machine that proved its identity, and CallerUsed for a caller that
-	// is not a known machine. path is the API path of its request.
+	// MachineUsed and CallerUsed record that a request used the old version of a material during a rotation.
+	// MachineUsed is for authenticated machines. CallerUsed is for all other clients, which it groups by API
+	// path.
 	MachineUsed(kind, machine string, now time.Time)
 	CallerUsed(kind, path string, now time.Time)
 }
 
 // Principals is the part of a store that handles sessions, invitations and tokens.
 type Principals interface {
-	// MayLogin returns the owner of the key, or else the person whom the invitation is for. The
-	// error is ErrRefused if neither is known. MayLogin only reads, so that strangers do not keep
-	// the writer busy.
+	// MayLogin returns the owner of the key, or else the person whom the invitation is for. The error is
+	// ErrRefused if neither is known. MayLogin only reads, so that unauthenticated callers cannot keep the
+	// writer busy.
 	MayLogin(ctx context.Context, fingerprint string, invitation secret.Digest, now time.Time) (person string, err error)
 	// Login opens a session. It returns an *OthersKeyError if the key belongs to someone other than the invited
 	// person.
@@ -324,9 +324,9 @@ type AuditFilter struct {
 type AuditPrune struct {
 	Actor string
 	At    time.Time
-	// From is the number of the first entry in the exported copy. Through is the
-	// last entry to remove, as it is in the copy. Its hash covers all entries
-	// before it, so the store does not need to read the copy.
+	// From is the sequence number of the first entry in the exported copy. Through identifies the last entry to
+	// remove, with the hash that this entry has in the copy. That hash covers all earlier entries, so the store
+	// does not need to read the copy.
 	From    uint64
 	Through wire.AuditHead
 }
@@ -364,7 +364,7 @@ type Maintenance interface {
 	Close() error
 }
 
-// Store is a complete store.
+// Store combines all the interfaces that a storage backend must implement.
 type Store interface {
 	Machines
 	Lists
@@ -380,7 +380,7 @@ type Store interface {
 	Replicas
 }
 
-// Backup is a store opened from a backup file during a restore.
+// Backup gives the restore procedure access to the store inside a backup file.
 type Backup interface {
 	Store
 	// BackupAt returns when the backup was made, or zero if the file does not contain the

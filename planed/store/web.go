@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Web is the part of a store that handles browser sessions. A link works once and opens a browser session. The
-// API accepts neither a link nor a browser session. Both end with the login session that made the link. They
-// therefore also end when the person is locked or removed, or when the key used for that login is removed.
+// Web is the part of a store that handles browser sessions and the one-time links that open them. The API
+// accepts neither as a credential. Both end with the login session that created the link, for example when the
+// person is locked or removed, or when the login key is removed.
 type Web interface {
 	// MakeLink stores a link for the caller and voids the previous link from the same login session. key is the
 	// fingerprint of the key that opened that session.

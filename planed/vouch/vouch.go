@@ -1,10 +1,10 @@
-// Package vouch decides whether an SSH key vouches for a change of rights.
+// Package vouch decides whether an SSH key may authorize ("vouch for") a change to access rights.
 //
 // # The invariant
 //
-// A login session lasts twelve hours, and its token is in a file that can be stolen. A session must
-// not be able to create a right that outlives the session or is stronger than it. These changes
-// therefore need a signature by a key of the person who makes them:
+// A login session lasts twelve hours, and its token is in a file that can be stolen. A session must not be able
+// to create a right that outlives the session or is stronger than it. These changes therefore must be signed
+// with one of the caller's keys:
 //
 //   - adding and removing keys, and inviting, locking, unlocking and removing persons
 //   - creating and deleting automation tokens
@@ -23,17 +23,17 @@
 //
 // # New keys
 //
-// A key that was added to an existing person can log in at once, but vouches for nothing in its
-// first hour. A thief who adds a key of their own therefore cannot use it at once to remove the
-// others, and the person has time to notice. Keys from an invitation vouch at once,
-// because an owner, or the host of the plane, vouched for them.
+// A key that was added to an existing person can log in at once, but cannot authorize changes in its first hour.
+// A thief who adds a key of their own therefore cannot use it at once to remove the others, and the person has
+// time to notice. Keys from an invitation vouch at once, because an owner, or an administrator on the plane's
+// host, issued the invitation.
 //
 // # Where this could break
 //
 // A key could be removed between the check and the change. A store therefore decides in
 // the transaction that makes the change (machine.By carries the Proof).
 //
-// The package must not know HTTP, stores or signatures.
+// The package must not know about HTTP, stores or signatures.
 package vouch
 
 import (
@@ -42,7 +42,7 @@ import (
 )
 
 const (
-	// Recent is how long after a login its signature also authorizes changes.
+	// Recent is how long after logging in a person can make changes without signing again.
 	Recent = 10 * time.Minute
 	// Youth is how long a key added to an existing person must wait before it can vouch.
 	Youth = time.Hour
@@ -51,33 +51,32 @@ const (
 var (
 	// ErrUnsigned is the error for a change without a recent signature.
 	ErrUnsigned = errors.New("this change needs a signature by your SSH key, or a login within the last ten minutes")
-	// ErrUntouched is returned if the plane requires a recent signature made by touching a security key,
-	// and there is none.
+	// ErrUntouched means that the plane requires a security key, and the person has not recently touched one to
+	// sign.
 	ErrUntouched = errors.New("this change needs a touch of your security key, unless you touched it to log in within the last ten minutes")
 )
 
-// YoungError is the error for a signature by a key that does not vouch yet.
+// YoungError means that the signing key was added too recently to authorize changes.
 type YoungError struct {
 	Key  string    // fingerprint
-	From time.Time // when the key begins to vouch
+	From time.Time // when the key can first authorize changes
 }
 
 func (e *YoungError) Error() string {
 	return "the key " + e.Key + " was added less than an hour ago; it can log in, but it can sign changes only from " + e.From.UTC().Format(time.RFC3339)
 }
 
-// Proof is what a request proves in addition to its session. The zero value proves
-// nothing.
+// Proof describes how a request was signed. The zero value stands for an unsigned request.
 type Proof struct {
 	Key        string // fingerprint of the key that signed the request, or ""
 	Touched    bool   // the request was signed with a security key, which was touched
-	NeedsTouch bool   // the plane requires a touch
+	NeedsTouch bool   // the plane requires the person to touch a security key
 }
 
-// Signature is one signature by a key of the person.
+// Signature describes a signature that was made with one of the person's keys.
 type Signature struct {
 	Key     string    // fingerprint
-	From    time.Time // when the key begins to vouch; zero if it vouched from the start
+	From    time.Time // when the key can first authorize changes; zero if it has no waiting period
 	At      time.Time // when the key signed
 	Touched bool
 }

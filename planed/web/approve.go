@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// start is GET /approve.
+// start handles GET /approve.
 func (p *Pages) start(w http.ResponseWriter, r *http.Request) {
 	v, ok := p.visitor(w, r, http.StatusOK)
 	if !ok {
@@ -52,7 +52,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 	p.show(w, status, out)
 }
 
-// look is POST /approve/look.
+// look handles POST /approve/look.
 func (p *Pages) look(w http.ResponseWriter, r *http.Request, v visitor) { p.review(w, r, v, nil) }
 
 // review shows the waiting machine. If the submitted form was invalid, it also shows the error.
@@ -72,7 +72,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 	p.show(w, status, out)
 }
 
-// decide is POST /approve/decide.
+// decide handles POST /approve/decide.
 func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
 	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}

@@ -22,7 +22,7 @@ type auditList struct {
 	Next    string       // link to older entries
 }
 
-// audit is GET /audit.
+// audit handles GET /audit.
 func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 	end, err := before(r)
 	if err != nil {

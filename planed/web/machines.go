@@ -78,7 +78,7 @@ type machineList struct {
 	Next                       string // link to the next page
 }
 
-// machines is GET /machines.
+// machines handles GET /machines.
 func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	out := &machineList{Name: field("name"), Labels: field("labels"), Owner: field("owner"), State: field("state"), States: states}
@@ -103,7 +103,7 @@ func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 	return out, err
 }
 
-// machine is GET /machines/{id}.
+// machine handles GET /machines/{id}.
 func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
 	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
 	if gone, ok := errors.AsType[*store.GoneError](err); ok {

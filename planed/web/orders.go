@@ -25,7 +25,7 @@ type orderList struct {
 	Next    string // link to older orders
 }
 
-// orders is GET /orders. It shows the latest orders that the person is allowed to see.
+// orders handles GET /orders. It shows the latest orders that the person is allowed to see.
 func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
 	out := &orderList{Machine: r.FormValue("machine"), Failed: r.FormValue("state") == "failed"}
 	if out.Machine != "" && !wire.IsMachineID(out.Machine) {

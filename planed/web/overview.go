@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	cardRows  = 8  // machines or orders on one card
-	maxGroups = 24 // group cards, one per label value
-	maxKeys   = 20 // labels that the page offers for grouping
+	cardRows  = 8  // maximum number of machines or orders on one card
+	maxGroups = 24 // maximum number of group cards; there is one per label value
+	maxKeys   = 20 // maximum number of label keys offered for grouping
 )
 
 // overviewPage is the data for the Overview page.
@@ -30,7 +30,7 @@ type overviewPage struct {
 	Groups     []card
 }
 
-// card shows the first machines of a list.
+// card is a box on the Overview page that previews a list of machines.
 type card struct {
 	Title, Link string
 	Count       int
@@ -43,7 +43,7 @@ func (p *Pages) card(ctx context.Context, title string, count int, sel store.Sel
 	return c, err
 }
 
-// overview is GET /. The query parameter "by" names the label to group by.
+// overview handles GET /. The query parameter "by" names the label to group by.
 func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	ctx, out := r.Context(), &overviewPage{By: r.FormValue("by")}
 	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
@@ -88,7 +88,7 @@ func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ 
 	return cards, nil
 }
 
-// stragglers returns the first few machines that each running rotation waits for.
+// stragglers returns, for each rotation in progress, the first few machines that still use the old version.
 func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, error) {
 	all := map[string][]wire.Machine{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {

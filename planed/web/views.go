@@ -35,7 +35,7 @@ var functions = template.FuncMap{
 	},
 }
 
-// refusal is an error that the person sees.
+// refusal is an error whose message is shown on the page.
 type refusal struct {
 	status  int
 	message string

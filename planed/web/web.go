@@ -14,9 +14,9 @@
 //
 // # Other sites
 //
-//   - A form needs a token that is an HMAC of the browser's cookie under a key of the plane. If the browser
-//     reports the origin of the form, that origin must be this plane. This also applies to signing in, so
-//     nobody can be signed in as another person without pressing the button with that name.
+//   - A form needs a token that is an HMAC of the browser's cookie under the plane's secret key. If the browser
+//     reports the origin of the form, that origin must be this plane. This also applies to signing in, so nobody
+//     can be signed in as another person without pressing the button with that name.
 //   - No page can be shown in a frame, and forms can only be sent to this plane.
 //   - Redirects lead to fixed paths that no request can change.
 //   - Everything that a machine reports is escaped by html/template, and the
@@ -85,8 +85,8 @@ type Config struct {
 	// If RequireTouch is set, the pages refuse approvals, because they cannot use a security key. They tell the
 	// person to run fleet approve instead.
 	RequireTouch bool
-	// Deciding is called before each approval or denial. If the person has made too many changes, it
-	// returns how long they must wait. If Deciding is nil, there is no limit.
+	// Deciding applies the rate limit before each approval or denial. It returns how long the person must wait,
+	// or 0. If Deciding is nil, there is no limit.
 	Deciding func(session secret.Digest, who store.Principal) (wait time.Duration)
 	// Key is the HMAC key for form tokens. All replicas share it. If it is nil, New generates a random key.
 	Key *[32]byte
@@ -158,7 +158,7 @@ func (p *Pages) Handlers() map[string]http.Handler {
 // are sent to this plane, and nothing else.
 const policy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// bound sets the headers of every page and limits how many requests run at once.
+// bound wraps f to set the common response headers and to limit the number of concurrent requests.
 func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -194,7 +194,7 @@ type page struct {
 	Form         string // code | review | sign-in | how | ""
 	Code         string
 	Link         string
-	Owner        string // owner of the link
+	Owner        string // the person who created the sign-in link
 	Report       wire.EnrollReport
 	Expires      string
 	Touch        bool
@@ -273,8 +273,8 @@ func (p *Pages) ours(r *http.Request, want string) bool {
 	return hmac.Equal([]byte(r.PostFormValue("token")), []byte(want))
 }
 
-// form returns a handler that calls f with the form of a signed-in person. It refuses forms
-// from other sites.
+// form wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
+// from this site.
 func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.visitor(w, r, http.StatusUnauthorized)
@@ -299,7 +299,7 @@ func (p *Pages) signedOut(w http.ResponseWriter, status int) {
 	p.show(w, status, page{Title: "Sign in", Form: "how"})
 }
 
-// offer is GET /web/sign-in. It does not use up the link.
+// offer handles GET /web/sign-in. It shows the sign-in button without using up the one-time link.
 func (p *Pages) offer(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("link")
 	owner, err := p.Store.LinkOwner(r.Context(), secret.Of(link).Digest(), p.Now())
@@ -326,7 +326,7 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 	p.show(w, http.StatusNotFound, page{Title: "Sign in", Form: "how", Bad: true, Message: "This link is no longer valid. A link works once and for two minutes."})
 }
 
-// signIn is POST /web/sign-in.
+// signIn handles POST /web/sign-in.
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	c, err := r.Cookie(cookieForm)
 	if err != nil || r.ParseForm() != nil || !p.ours(r, p.token("sign-in", []byte(c.Value))) {
@@ -346,7 +346,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
-// signOut is POST /web/sign-out.
+// signOut handles POST /web/sign-out.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v visitor) {
 	if err := p.Store.Logout(r.Context(), v.session, p.Now()); err != nil && !errors.Is(err, store.ErrNotFound) {
 		p.refused(w, v, err)

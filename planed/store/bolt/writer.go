@@ -19,13 +19,12 @@ const (
 	gatherFor = 2 * time.Millisecond
 	gatherMax = 256
 	queueMax  = 1024
-	// waitFor is how long a request waits for its commit. If a disk hangs, waiting
-	// requests must not use up the limit on running requests, because the plane
-	// must still answer plain checks.
+	// waitFor is how long a request waits for its commit. Without this timeout, a hung disk would fill all of
+	// the server's request slots, and the plane could no longer answer plain checks.
 	waitFor = 10 * time.Second
 )
 
-// op is one durable operation. Its run function must decide whether to refuse before it writes anything.
+// op is one durable operation. Its run function must validate the request before it writes anything.
 type op struct {
 	run  func(t *tx) error
 	done chan error
@@ -38,13 +37,13 @@ type tx struct {
 	slot  uint32   // index of the row that tx.Machine returned most recently
 	wrote bool     // whether the current operation has written
 	err   error    // the current operation's first write error
-	after []func() // functions that update the copy in memory after the commit
-	undo  []func() // functions that restore the copy in memory if the commit fails
+	after []func() // update the in-memory state after the commit
+	undo  []func() // restore the in-memory state if the commit fails
 	dirty bool     // whether any operation in the transaction has written
 	head  wire.AuditHead
 	times *auditTimes
-	next  uint32   // first unused index
-	free  []uint32 // indexes of dropped tombstones
+	next  uint32   // lowest row index that has never been used
+	free  []uint32 // row indexes that were freed by removing tombstones
 
 	entries, logged int64 // number of audit entries, and their total size in bytes
 

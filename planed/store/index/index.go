@@ -13,7 +13,7 @@
 // A search holds the lock for only a few blocks at a time, so it does not delay the writer. Blocks and terms
 // can change while the lock is released, so a search remembers only the last name and ID that it reached.
 //
-// The package must not know files or transactions.
+// The package must not know about files or transactions.
 package index
 
 import (
@@ -29,13 +29,12 @@ import (
 type Index struct {
 	mu      sync.RWMutex
 	blocks  []*block
-	home    []*block // by slot: the block that has the entry, or nil
+	home    []*block // the block that holds each machine's entry, or nil; indexed by slot
 	terms   dictionary
 	filling bool // Fill is running, so the entries are not sorted yet
 }
 
-// Put adds, updates or removes the entry of a row. slot is a small number that belongs to this
-// machine alone.
+// Put adds, updates or removes the index entry for r. slot is a small number that is unique to the machine.
 func (x *Index) Put(r *machine.Row, slot uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

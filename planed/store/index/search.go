@@ -41,7 +41,7 @@ type search struct {
 	visit func(b *block, i, presence int) (more bool) // runs with the lock held
 
 	start      string // all selected names start with this text
-	must, not  []term // valid while the lock is held
+	must, not  []term // required and forbidden terms; valid only while the lock is held
 	prepared   bool   // whether prepare has set the fields below
 	selected   byState[bool]
 	since, now int64 // a machine whose last check is between these times is present
@@ -120,7 +120,8 @@ func (s *search) block(b *block, i int) bool {
 			candidates = append(candidates, i)
 		}
 	}
-	// The times are scattered in memory. Reading them in a separate loop lets the processor fetch many at once.
+	// The last-check times are scattered in memory. Reading them in a separate loop lets the processor fetch
+	// many at once.
 	var last [maxBlock]int64
 	for n, i := range candidates {
 		last[n] = s.LastCheck(b.entries[i].slot)
@@ -133,7 +134,7 @@ func (s *search) block(b *block, i int) bool {
 	return more
 }
 
-// passed reports whether a name comes after all names that can be selected.
+// passed reports whether name sorts after every name that the query can match.
 func (s *search) passed(name []byte) bool {
 	return !hasPrefix(name, s.start) || s.Name != "" && string(name) != s.Name
 }

@@ -66,8 +66,8 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		}
 		sealed := t.Get(SealedOrders, SeqKey(o.Number))
 		if code == "" && sealed == nil {
-			// The plane had ended the order and deleted its text. A report from the machine then reopened the
-			// order.
+			// The order's text is gone: the plane deleted it when it ended the order, before a report from the
+			// machine reopened the order.
 			code = wire.OrderPlaneRestored
 		}
 		if code != "" {
@@ -96,8 +96,9 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	return s.requeue(t, r.ID)
 }
 
-// barred returns a code that says why the order must be withheld from the machine, or "" if it can be
-// delivered. A planed that predates orders does not cancel them when it locks a person or transfers a machine.
+// barred returns a code that says why the order must be withheld from the machine, or "" if it can be delivered.
+// This check is needed because older planed versions leave orders queued when they lock a person or transfer a
+// machine.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	p, ok, err := get[personRecord](t.Tx, Persons, o.Submitter)
 	switch {
@@ -111,9 +112,9 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	return "", nil
 }
 
-// doPaid is like doMachine. If run sets t.refund, the machine gets back the rate-limit credit that it paid.
-// Requests that change an order's state need no rate limit: each order changes state only a few times, and the
-// submitters' quotas limit the number of orders.
+// doPaid is like doMachine, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
+// refund requests that change an order's state: each order changes state only a few times, and quotas limit the
+// number of orders.
 func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, run func(*tx) (T, error)) (T, error) {
 	var refund bool
 	out, err := doMachine(ctx, s, func(t *tx) (T, error) {

@@ -32,10 +32,11 @@ type Item struct {
 
 // Dump calls f for every record in a consistent snapshot of a store. It visits Facts, Audit, Machines, Requests
 // and then the tables listed in Tables, each in key order. Two stores with the same content have the same dump.
-// The uses of retiring material are left out, because a plane waits for new uses after every outage.
+// A dump omits the usage statistics for retiring material, because the plane collects them again after every
+// outage.
 type Dump func(ctx context.Context, f func(Item) error) error
 
-// DumpFacts writes the first part of a Dump.
+// DumpFacts passes the records of the Facts table to f. They are the first part of a Dump.
 func DumpFacts(t Tx, alive uint64, f func(Item) error) error {
 	for _, fact := range []Item{
 		{Key: []byte(FactAlive), Value: SeqKey(alive)},

@@ -55,8 +55,8 @@ type guessRecord struct {
 	At enroll.Guesses `json:"at"`
 }
 
-// find looks up a code that a person entered, and records a wrong guess in the store. ErrNoCode is returned in
-// the "refusal" result, because returning it in err would roll back the transaction and lose that record.
+// find looks up a code that a person entered. If the code is wrong, find records the failed attempt and returns
+// ErrNoCode as "refusal". Returning it as err would roll back the transaction and lose that record.
 func (s *Ledger) find(t *tx, code secret.Digest, by machine.By, now time.Time) (r *enroll.Waiting, refusal, err error) {
 	if err := t.live(by.Session); err != nil {
 		return nil, nil, err

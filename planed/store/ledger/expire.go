@@ -16,7 +16,7 @@ import (
 const TombstonesFor = 400 * 24 * time.Hour
 
 // Expire removes expired sessions, invitations, tokens, approvals, wrong codes, logs and orders. A store calls
-// it every hour, so a failure needs no handling.
+// Expire every hour, so errors are ignored and the next call tries again.
 func (s *Ledger) Expire(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error {
 		return errors.Join(
@@ -30,16 +30,17 @@ func (s *Ledger) Expire(ctx context.Context, now time.Time) {
 	s.pruneOrders(ctx, now)
 }
 
-// inGroups repeats a transaction until it fails or removes less than a full group.
+// inGroups calls remove repeatedly, each time in a new transaction. It stops when a call fails or removes less
+// than a full batch of records.
 func (s *Ledger) inGroups(ctx context.Context, remove func(*tx) (int, error)) {
 	for n := perGroup; n == perGroup; {
 		n, _ = doFor(ctx, s, remove)
 	}
 }
 
-// Pruning returns the event that records a removal of audit entries, or store.ErrAuditCopy. The argument "first"
-// is the number of the oldest entry in the store, and "through" is the encoded entry p.Through.Seq, or nil if
-// that entry is missing.
+// Pruning returns the audit event for a prune of the log, or store.ErrAuditCopy. "first" is the sequence number
+// of the oldest stored entry. "through" is the encoded entry with the number p.Through.Seq, or nil if there is
+// none.
 func Pruning(p store.AuditPrune, first uint64, through []byte) (audit.Event, error) {
 	if e, err := DecodeEntry(through); err != nil || e.Hash != p.Through.Hash || p.From > first {
 		return audit.Event{}, store.ErrAuditCopy

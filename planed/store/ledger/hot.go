@@ -31,7 +31,7 @@ type Hot struct {
 	trust      int32
 	logLines   int32
 	said       bool
-	two        bool // the row's CloneSuspected
+	two        bool // copy of Row.CloneSuspected
 	Orders     Queued
 }
 
@@ -66,16 +66,16 @@ func (h *Hot) Recall(r *machine.Row) {
 	}
 }
 
-// Kinds are the kinds of material whose uses are counted. Their order is part of the storage format.
+// Kinds lists the kinds of material for which the store tracks usage. The order is part of the storage format.
 var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
 // Trace describes what a store must record about a request, besides its time. A crash may lose this data.
 type Trace struct {
-	Heard bool    // the request counts as the machine's last check
+	Heard bool    // the request updates the time of the machine's last check
 	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
 }
 
-// hear records a check that is accepted and not late.
+// hear fills in the trace for a check that was accepted and arrived in order.
 func (t *Trace) hear(held machine.Held, c *machine.Check) {
 	t.Heard = true
 	t.Used[1] = c.Wanted.URL != 0 && held.URL != c.Wanted.URL && held.URL >= c.Spared.URL
@@ -115,10 +115,10 @@ func (h *Hot) refused(standing identity.Standing, at time.Time) Trace {
 	case identity.Barred:
 		h.barred = milli(at)
 	}
-	return Trace{Heard: standing == identity.Revoked} // a tombstone stays while the deleted machine still sends checks
+	return Trace{Heard: standing == identity.Revoked} // keeps the tombstone from expiring
 }
 
-// pay charges a machine for a request after its credential was accepted.
+// pay charges an authenticated request to the machine's rate limit.
 func (h *Hot) pay(p machine.Price, standing identity.Standing, gap time.Duration, at time.Time) error {
 	if standing == identity.Next {
 		p += machine.PriceCredential

@@ -28,8 +28,7 @@ type removedKeyRecord struct {
 	At     time.Time `json:"at"`
 }
 
-// maxRemovedKeys limits the removed keys that are remembered for one person. If there
-// are more, the oldest is forgotten.
+// maxRemovedKeys is how many removed keys the store remembers per person. It forgets the oldest first.
 const maxRemovedKeys = 256
 
 // keysOf returns the keys of a person, sorted by fingerprint.
@@ -84,7 +83,7 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_add", map[string]string{"key": c.AddKey.Fingerprint}))
 }
 
-// removeKey removes a key and ends the sessions that it opened.
+// removeKey removes a key and ends the login sessions that were opened with that key.
 func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged) error {
 	r, ok, err := get[keyRecord](t.Tx, Keys, c.RemoveKey)
 	if err != nil {
@@ -133,7 +132,7 @@ func (t *tx) rememberRemoved(c store.PersonChange) error {
 	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
 }
 
-// addedSince returns the fingerprints of the keys that an unlock removes.
+// addedSince returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
 func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
 	held, err := keysOf(t.Tx, c.Name)
 	if err != nil {

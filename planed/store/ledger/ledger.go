@@ -6,7 +6,7 @@
 // serialized. An operation validates before it writes, so a refused operation changes nothing. An operation has
 // no effect outside its transaction, so a backend can run it again.
 //
-// The package must not know files or SQL.
+// The package must not know about files or SQL.
 package ledger
 
 import (
@@ -24,14 +24,15 @@ import (
 )
 
 // Backend is what a Ledger needs from a store. If a read or write fails, the backend returns that failure and
-// ignores the result of f. A record that could not be read is therefore never taken for a missing one.
+// ignores the result of the callback. A record that could not be read is therefore never taken for a missing
+// one.
 type Backend interface {
 	// View calls f at most once, with a consistent snapshot.
 	View(ctx context.Context, f func(Reader) error) error
 	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
 	// still run after Update has returned an error.
 	Update(ctx context.Context, f func(Tx) error) error
-	// UpdateMachine is like Update, for an operation that usually writes at most the row of one machine.
+	// UpdateMachine is like Update, but is meant for operations that usually write only one machine's row.
 	UpdateMachine(ctx context.Context, f func(Tx) error) error
 	// Visit lets f read and change a machine's Hot value, and records the Trace that f returns. For an unknown
 	// machine, f gets the zero value. f can run several times, but not after Visit has returned.
@@ -85,7 +86,7 @@ type Tx interface {
 
 	// Requeue sets Hot.Orders.
 	Requeue(machine string, q Queued)
-	// Hold adds size, which can be negative, to the size of the submitter's unfinished orders.
+	// Hold adjusts the total size of the submitter's unfinished orders by size, which can be negative.
 	Hold(submitter string, size int64)
 	Held(submitter string) order.Held
 	// Renew records when the machine last confirmed that it holds an order. The zero time removes the record.
@@ -108,7 +109,7 @@ type Ledger struct {
 // New returns the ledger of a store.
 func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]time.Time{}} }
 
-// tx is one run of an operation.
+// tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
 	refund bool // see doPaid

@@ -35,7 +35,7 @@ type sessionRecord struct {
 	Key       string    `json:"key"` // fingerprint
 	Kind      string    `json:"kind,omitempty"`
 	Login     string    `json:"login,omitempty"`   // for a link or browser session: digest of the parent login session
-	Touched   bool      `json:"touched,omitempty"` // the key is a security key, and was touched
+	Touched   bool      `json:"touched,omitempty"` // the person touched a security key to log in
 	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
 }
@@ -48,8 +48,8 @@ type invitationRecord struct {
 }
 
 // maxSessions limits the login sessions per key, and the browser sessions per login session. Beyond the limit,
-// the oldest session ends. Because the limit is not per person, a thief with one key or session cannot push out
-// sessions that were opened with another key.
+// the oldest session ends. A per-person limit would let an attacker with one stolen key evict the sessions of
+// the person's other keys.
 const maxSessions = 64
 
 // Login opens a session. The key must belong to a person, or there must be an
@@ -143,8 +143,8 @@ type entry struct {
 	known   bool // the key is known
 	inv     invitationRecord
 	invited bool // the invitation is valid for this person
-	// claimed names another person who registered this key but never logged in with it. The login takes the key
-	// away from that person. The field is usually empty.
+	// claimed is the name of another person who registered this key but never logged in with it, or "". The
+	// login reassigns such a key to the person who is logging in.
 	claimed string
 }
 
@@ -159,9 +159,8 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	}
 	e.invited = e.invited && now.Before(e.inv.ExpiresAt)
 	if e.known && e.invited && e.inv.Person != e.key.Person {
-		// Public keys are no secret, so anybody can register somebody else's key as their own. An
-		// invited person therefore gets the key, unless another person has already logged in with
-		// it.
+		// Registering a public key does not prove ownership, but logging in with it does. The invited person
+		// therefore takes over the key, unless its current owner has logged in with it.
 		if !e.key.LastUsed.IsZero() {
 			e.name = e.key.Person
 			return e, &store.OthersKeyError{Key: fingerprint, Owner: e.key.Person, Invited: e.inv.Person}
@@ -255,8 +254,8 @@ func (s *Ledger) Invite(ctx context.Context, i store.Invitation) error {
 	})
 }
 
-// surplus returns the sessions that must end to make room for a new one. It picks the person's oldest sessions
-// that match the predicate.
+// surplus returns the sessions to evict so that a new one fits within the limit. Of the person's sessions that
+// match the predicate, it picks the oldest.
 func (t *tx) surplus(person string, limit int, is func(sessionRecord) bool) ([]string, error) {
 	created := map[string]time.Time{}
 	err := eachWith(t.Tx, Sessions, mustJSON(person), func(k string, r sessionRecord) error {

@@ -24,7 +24,7 @@ func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Ab
 
 // UploadLog implements store.Logs.
 func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploaded, error) {
-	var open bool // the upload answers the pending request
+	var open bool // whether a log was requested and this upload is the response
 	standing, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ identity.Standing) error {
 		open = h.logs != 0 && h.logs == milli(u.Request)
 		return limit(h.uploads.Take(machine.PriceUpload, u.Gap, u.At))
@@ -72,7 +72,7 @@ func (t *tx) dropLog(id string) {
 	t.Delete(Logs, []byte(id))
 }
 
-// pruneLogs removes a group of expired logs.
+// pruneLogs removes one batch of expired logs.
 func (t *tx) pruneLogs(now time.Time) (int, error) {
 	var expired []string
 	err := each(t.Tx, Logs, func(id string, r logRecord) error {

@@ -56,8 +56,8 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 	return did, nil
 }
 
-// screen verifies a credential without a transaction, because anybody can send a wrong one. If the credential is
-// accepted, screen calls charge and returns its error.
+// screen verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
+// busy. If the credential is accepted, screen calls charge and returns its error.
 func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*identity.Row) identity.Standing,
 	charge func(*Hot, identity.Standing) error) (standing identity.Standing, err error) {
 	var refusal error
@@ -112,12 +112,13 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 }
 
 // advance loads a machine's row, calls decide to update its credential, and writes the result. If the row does
-// not exist, advance compares the proof with identity.Nobody, so that the response time is the same.
+// not exist, advance compares the proof with identity.Nobody, so that the response time does not reveal whether
+// the machine exists.
 func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	decide func(*machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
 	type outcome struct {
 		did     store.Certified
-		refused error // why the request was refused; the use of the presented generation is still recorded
+		refused error // unlike an error, a refusal does not roll back the transaction
 	}
 	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
@@ -143,7 +144,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	return out.did, out.refused
 }
 
-// Admit admits an installation.
+// Admit creates or updates the machine record for an installation.
 func (s *Ledger) Admit(ctx context.Context, a machine.Admission, now time.Time) (store.Admitted, error) {
 	return doFor(ctx, s, func(t *tx) (store.Admitted, error) {
 		if err := t.live(a.By.Session); err != nil {
@@ -153,7 +154,7 @@ func (s *Ledger) Admit(ctx context.Context, a machine.Admission, now time.Time) 
 	})
 }
 
-// admit admits an installation within a transaction.
+// admit is like Admit, but runs in the caller's transaction.
 func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Admitted, err error) {
 	if err := t.touched(a.By, now); err != nil {
 		return out, err

@@ -103,8 +103,8 @@ func (s *Ledger) RotationState(ctx context.Context, kind string) (st rotation.St
 	return st, err
 }
 
-// Steer changes the rotation state for one kind of material. If a different version starts to retire as a
-// result, Steer resets the use counts.
+// Steer changes the rotation state for one kind of material. It resets the use counts whenever the retiring
+// version changes.
 func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
 	return doFor(ctx, s, func(t *tx) (st rotation.State, err error) {
 		if err := t.live(session); err != nil {
@@ -135,8 +135,8 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 
 // Material verifies the credential of a machine that fetches material.
 func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error) {
-	// Two cases need no transaction: a wrong credential, which anybody can send, and a current
-	// credential that was used before, because the row does not change.
+	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
+	// has been used before.
 	if standing, done, err := s.authenticate(ctx, id, presented, now, gap); done || err != nil {
 		return standing, err
 	}
@@ -146,8 +146,8 @@ func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proo
 	})
 }
 
-// use records that a machine presented this proof, in a request that changes nothing else in its
-// row. If there is no such machine, the row is nil.
+// use verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
+// machine does not exist, the returned row is nil.
 func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, identity.Standing, error) {
 	r, err := t.Machine(id)
 	if errors.Is(err, store.ErrNotFound) {
@@ -164,8 +164,8 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 	return r, standing, t.Append(events...)
 }
 
-// authenticate verifies a machine's credential, and charges the machine for a read. If done is true, no
-// transaction is needed: the credential was refused, or its use does not change the row.
+// authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
+// true, no transaction is needed: the credential was refused, or its use does not change the row.
 func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (standing identity.Standing, done bool, err error) {
 	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing identity.Standing) error {
 		done = standing == identity.Current && h.Credential.Proven
@@ -174,9 +174,9 @@ func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.
 	return standing, done || !accepted(standing), err
 }
 
-// Count adds machines to a tally. The argument "moved" says whether they have the target version. The function
-// "left" reports whether they are excluded from the rotation; it is called only if they could delay the
-// rotation.
+// Count adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.
+// "left" reports whether they are excluded from the rotation. Count calls "left" only for machines that could
+// delay the rotation.
 func Count(n *rotation.Tally, machines int, moved bool, u machine.Uses, left func() bool) {
 	n.All += machines
 	n.Uses += u.Count

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// orderScan is how many orders Orders reads in one transaction. An open read transaction prevents a bbolt file
-// from reusing pages.
+// orderScan limits how many orders a listing reads per transaction, because bbolt cannot reuse pages while a
+// read transaction is open.
 const orderScan = 4096
 
 // Orders implements store.Orders.
@@ -149,8 +149,8 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 		if err != nil {
 			return err
 		}
-		// This order and all later ones are too recent to delete. A negative age proves nothing about later
-		// orders, because it means that the clock was set back.
+		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
+		// stop at a negative age, which only means that the clock was set back.
 		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == perGroup {
 			return errEnough
 		}

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Queued is what a check needs to know about the orders of its machine.
+// Queued summarizes a machine's order queue, so that the store can answer a check without reading the queue.
 type Queued struct {
 	Waiting, Claimed uint16
 	Announce         bool // tell the machine at its next check that an order is waiting
@@ -117,7 +117,7 @@ func (s *Ledger) putOrder(t *tx, o *order.Order) {
 	t.Renew(o.Number, time.Time{})
 }
 
-// recallOrder sets RenewedAt, the only field of an order that is not in its record.
+// recallOrder fills in o.RenewedAt, which is stored separately from the rest of the order.
 func recallOrder(t Reader, o *order.Order) *order.Order {
 	if !o.Ended() && (o.Claims > 0 || o.State != wire.OrderWaiting) {
 		o.RenewedAt = t.Renewed(o.Number)
@@ -251,7 +251,8 @@ func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines [
 	return machines, err
 }
 
-// endLeftBehind cancels the waiting orders that an interrupted lock or removal of a person has left behind.
+// endLeftBehind cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
+// or removing the person.
 func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
 	machines, err := findOpen(t, c.Name, waitingOf(c.Name))
 	if err != nil {
@@ -260,7 +261,7 @@ func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
 	return s.endAll(t, machines, waitingOf(c.Name), lockedOut(c))
 }
 
-// perGroup is about how many orders or logs one transaction ends or removes.
+// perGroup is the approximate number of orders or logs that one cleanup transaction handles.
 const perGroup = 200
 
 // endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small

@@ -13,7 +13,8 @@ import (
 // Add new fields at the end, where an older planed ignores them. Fields that are missing from an older encoding
 // decode as zero.
 
-// These are the lengths in bytes in the first version of the encoding. A shorter value is damaged.
+// The lengths, in bytes, of a summary and a pulse in the first version of the encoding. Anything shorter is
+// damaged.
 const minSummary, minPulse = 346, 106
 
 func (h *Hot) summaryFields() [25]any {
@@ -34,7 +35,7 @@ func (h *Hot) Summary() []byte {
 	return pack(make([]byte, 0, 352), fields[:])
 }
 
-// Pulse encodes the fields that requests change. The result has a fixed length.
+// Pulse encodes the fields that can change with every request. The result has a fixed length.
 func (h *Hot) Pulse() []byte {
 	fields := h.pulseFields()
 	return pack(make([]byte, 0, 112), fields[:])

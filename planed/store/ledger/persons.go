@@ -156,10 +156,10 @@ func (c *change) event(action string, detail map[string]string) audit.Event {
 	return audit.Event{At: c.At, Actor: c.By.Actor, Action: action, Subject: "person:" + c.Name, Detail: detail}
 }
 
-// change is a store.PersonChange that can create its audit events.
+// change wraps store.PersonChange to add a method for building audit events.
 type change store.PersonChange
 
-// guarded returns store.ErrLastOwner if no owner could log in without the given person and keys.
+// guarded returns store.ErrLastOwner if removing the given person or keys would leave no owner able to log in.
 func (t *tx) guarded(without string, keys ...string) error {
 	keyed := map[string]bool{}
 	err := each(t.Tx, Keys, func(k string, r keyRecord) error {
@@ -209,8 +209,8 @@ func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store
 	return s.end(t, c, e, "person.lock")
 }
 
-// lockOthers makes sure that no owner can log in without the invitation. It locks
-// all other owners and removes the keys of the invited person.
+// lockOthers makes the invitation the only way to log in as an owner. It locks all other owners and removes the
+// invited person's keys.
 func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	owners := map[string]personRecord{}
 	err := each(t.Tx, Persons, func(name string, r personRecord) error {
@@ -252,9 +252,9 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	return nil
 }
 
-// unlock lets a person log in again. If c.Since is set, it first removes the keys that were added after that
-// time. It also ends the tokens that were created after that time, and all invitations for the person or by the
-// person. For a locked person, the lock has already ended all tokens and invitations.
+// unlock lets a person log in again. If c.Since is set, it first removes the person's keys and tokens that are
+// newer than c.Since, and all invitations to or from the person. (If the person is locked, the tokens and
+// invitations are already gone.)
 func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
 	var gone []string
 	if !c.Since.IsZero() {
@@ -361,9 +361,9 @@ func (e *endings) changed() store.PersonChanged {
 	return store.PersonChanged{Sessions: len(e.sessions), Tokens: e.names, Invitations: len(e.invitations)}
 }
 
-// endings finds the sessions of a person. If a key is given, it finds only the sessions of that key. If
-// "everything" is true, it also finds the person's tokens that were created since the given time, and all
-// invitations for or by the person, since an attacker may have created those with a stolen session.
+// endings collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If
+// "everything" is true, it also collects what an attacker may have created with a stolen session: the person's
+// tokens from "since" onward, and all invitations to or from the person.
 func (t *tx) endings(person, key string, everything bool, since time.Time) (*endings, error) {
 	e := &endings{}
 	err := each(t.Tx, Sessions, func(k string, r sessionRecord) error {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// hexDigest is a digest in a record.
+// hexDigest is a digest that is stored as hexadecimal text.
 type hexDigest secret.Digest
 
 func (d hexDigest) IsZero() bool                 { return secret.Digest(d).IsZero() }
@@ -111,8 +111,8 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
 		CloneSuspected: rec.Clone, Gate: rec.Gate, Held: rec.Held,
 	}
-	// Old records do not have StagedAt. The secret was staged after IssuedAt, so IssuedAt is the closest known
-	// time.
+	// Old records lack StagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
+	// have been staged.
 	if r.StagedAt.IsZero() && !r.Credential.Next.IsZero() && rec.DeletedAt.IsZero() {
 		r.StagedAt = r.IssuedAt
 	}

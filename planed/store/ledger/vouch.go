@@ -43,9 +43,9 @@ func (t *tx) live(d secret.Digest) error {
 	return nil
 }
 
-// vouched checks that one of the person's keys vouches for a change, and otherwise returns an error from
-// package vouch. It checks the key that signed the request or, for an unsigned request, the key that opened the
-// session. Commands run on the plane's host have no session and need no key.
+// vouched returns an error from package vouch unless the caller's SSH key may authorize (vouch for) a change. It
+// checks the key that signed the request or, for an unsigned request, the key that opened the session. Commands
+// run on the plane's host have no session and need no key.
 func (t *tx) vouched(session secret.Digest, p vouch.Proof, now time.Time) error {
 	if session.IsZero() {
 		return nil
@@ -105,9 +105,8 @@ func (t *tx) vouchedFor(c store.PersonChange) error {
 	return t.vouched(c.By.Session, p, c.At)
 }
 
-// touched returns an error if an admission was signed with a key that no longer
-// vouches. Without a signature, it returns nil: the API decides whether an admission
-// needs one.
+// touched returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
+// unsigned admission, because the API layer decides whether a signature is required.
 func (t *tx) touched(by machine.By, now time.Time) error {
 	if by.Proof.Key == "" {
 		return nil

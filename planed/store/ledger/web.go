@@ -13,7 +13,7 @@ import (
 
 // Kinds of sessions. CLI login sessions have an empty kind.
 const (
-	kindLink = "link" // opens a browser session, once
+	kindLink = "link" // a one-time link that opens a browser session
 	kindWeb  = "web"
 )
 
@@ -36,7 +36,7 @@ func (s *Ledger) MakeLink(ctx context.Context, by machine.By, key string, link s
 	})
 }
 
-// replaceSessions removes some sessions and adds one.
+// replaceSessions deletes the sessions listed in "drop" and stores rec under the digest "add".
 func (s *Ledger) replaceSessions(t *tx, drop []string, add secret.Digest, rec sessionRecord) error {
 	for _, d := range drop {
 		t.Delete(Sessions, []byte(d))
@@ -70,7 +70,7 @@ func sessionOwner(t Reader, d secret.Digest, kind string, now time.Time) (store.
 	return store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role, Key: r.Key, ExpiresAt: r.ExpiresAt}, nil
 }
 
-// LinkOwner returns the owner of a link.
+// LinkOwner returns the name of the person who created a sign-in link.
 func (s *Ledger) LinkOwner(ctx context.Context, link secret.Digest, now time.Time) (string, error) {
 	who, err := view(ctx, s, func(t Reader) (store.Principal, error) { return sessionOwner(t, link, kindLink, now) })
 	return who.Person, err

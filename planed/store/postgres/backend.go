@@ -24,7 +24,7 @@ type backend struct{ *Store }
 type changes struct {
 	wrote bool          // the current operation has written
 	last  storedMachine // set by the latest call to tx.Machine
-	put   *machine.Row  // the pending write, if the transaction does not hold the ledger lock
+	put   *machine.Row  // the row to write at commit; used only when the ledger lock is not held
 	notes []note
 }
 
@@ -36,7 +36,7 @@ type note struct {
 }
 
 var (
-	errNeedsLock = errors.New("the operation needs the lock of the ledger")
+	errNeedsLock = errors.New("the operation needs the ledger lock")
 	errAgain     = errors.New("the group must run again")
 )
 
@@ -57,7 +57,7 @@ func (s *Store) update(ctx context.Context, f func(*tx) error) error {
 // UpdateMachine first tries f without the ledger lock.
 func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) error {
 	err := b.run(ctx, mode{machine: true}, func(t *tx) error {
-		if f(t) != nil { // the reads had no common snapshot, so a refusal may be wrong
+		if f(t) != nil { // without the lock, f may have failed because its reads were inconsistent
 			return errNeedsLock
 		}
 		written := true
@@ -80,8 +80,8 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 	return err
 }
 
-// commit runs a group of operations in one transaction. If an operation fails after it wrote, the others run
-// again without it.
+// commit runs a group of operations in one transaction. If an operation fails after writing, commit rolls back
+// and retries the group without that operation.
 func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error {
 	var done *tx
 	err := errAgain
@@ -130,13 +130,14 @@ func (t *tx) write(sql string, in ...any) error {
 	if t.wrote = true; !t.mode.lock {
 		t.err = cmp.Or(t.err, errNeedsLock)
 	}
-	if t.queue.Len() >= 1000 { // each round trip must meet its deadline
+	if t.queue.Len() >= 1000 { // send now, because a larger batch might exceed the round-trip timeout
 		t.send()
 	}
 	return t.exec(sql, in...)
 }
 
-// Note queues the uses of retiring material. Store.Check has already written the time of the check.
+// Note queues writes that record which retiring material the machine used. It does not write the time of the
+// check, because Store.Check has already done so.
 func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
 	t.notes = append(t.notes, note{id, trace, at})
 }
@@ -166,7 +167,7 @@ func notNull(b []byte) []byte {
 // keys are UTF-8 text or numbers far below 2^63.
 func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 
-// Scan reads in pages, so that f can use the connection.
+// Scan fetches a whole page of records before it calls f, so that f can run its own queries on the connection.
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
 	const perPage = 512
 	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"

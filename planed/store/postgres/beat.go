@@ -36,7 +36,7 @@ type status struct {
 	sized               time.Time // when stats.SizeBytes was read
 }
 
-// outcome is the result of the latest heartbeat, visit or commit.
+// outcome is the result of the most recent attempt to write a heartbeat, record checks or commit.
 type outcome struct {
 	err error
 	at  time.Time
@@ -76,11 +76,11 @@ func (st *status) saw(p planeRow) {
 // epochRow is the row of the "epoch" table.
 type epochRow struct{ beat, alive, opened, down int64 }
 
-// reopened returns the row after an outage that ends now.
+// reopened returns a copy of e that records an outage ending now.
 func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
 	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
-		// Some machines have not had time to send a check since the previous outage, so exclude that outage from
-		// their silence too.
+		// The plane was up too briefly for every machine to send a check, so merge this outage with the previous
+		// one.
 		e.down += max(0, up)
 	} else {
 		e.down = cmp.Or(e.alive, micros(now))
@@ -125,7 +125,8 @@ func (s *Store) beat(ctx context.Context) error {
 		}
 		e.alive = micros(now)
 		if !deaf { // a replica that cannot record checks does not keep the plane up
-			// If another replica has written meanwhile, it has seen the same gap.
+			// The update is skipped if another replica wrote a heartbeat first. That replica has already
+			// recorded any outage.
 			t.limit()
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)

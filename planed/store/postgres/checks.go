@@ -23,7 +23,8 @@ type visit struct {
 	f func(*ledger.Hot) ledger.Trace
 }
 
-// Visit ignores ctx, because f must not run after Visit has returned. The deadlines of the worker limit the wait.
+// Visit ignores ctx, because f must not run after Visit has returned. The wait is still bounded, because the
+// worker's database calls have timeouts.
 func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
 	if !wire.IsMachineID(id) {
 		f(new(ledger.Hot))
@@ -38,8 +39,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, er
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
 		if out, trace, done, refusal = h.Check(&c); !done {
-			// Record the time here rather than in CheckRow. That commit can wait a long time for a standby, so
-			// it must not lock a row that other checks need.
+			// Record the time of the check here rather than in CheckRow. CheckRow's commit can wait a long time
+			// for a standby server, so it must not lock a row that other checks need.
 			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return trace
@@ -59,7 +60,8 @@ func (s *Store) Known(id string, by machine.Proof) (known bool) {
 	return known || err != nil
 }
 
-// visitAll answers a group of visits. It retries a visit if another replica wrote the same row concurrently.
+// visitAll runs a batch of queued Visit calls. It retries a call if another replica wrote the same row
+// concurrently.
 func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 	slices.SortStableFunc(group, func(a, b *job[*visit]) int { return strings.Compare(a.work.id, b.work.id) })
 	for n := 0; n < attempts && len(group) > 0; n++ {

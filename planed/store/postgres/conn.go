@@ -23,7 +23,7 @@ const (
 	attempts   = 8               // maximum number of tries when transactions conflict
 )
 
-// mode says how Store.run treats its statements.
+// mode holds the transaction, timeout and pool options for Store.run.
 type mode struct {
 	begin     string        // the BEGIN statement; if empty, each round trip is its own transaction
 	limit     time.Duration // timeout for one round trip; 0 means answerFor
@@ -51,7 +51,7 @@ var (
 	locking   = mode{begin: beginWrite, lock: true}
 )
 
-// args are the arguments of a statement, or the destinations of its columns.
+// args holds a statement's parameters, or the pointers that its result columns are scanned into.
 type args = []any
 
 // tx sends statements over one connection. Writes are queued until the next read or the commit, to save round
@@ -103,13 +103,13 @@ func retry(once bool, f func() error) error {
 }
 
 // poolFor returns the connection pool for a mode. If the mode may use only part of the pool, it also returns the
-// semaphore that enforces this limit. Slow list queries and bursts of machine requests therefore cannot stop
-// anyone from locking a person or deleting a machine (R19).
+// semaphore that enforces this limit. The limit keeps connections free for urgent changes, such as locking a
+// person, during slow queries and bursts of machine requests (R19).
 func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct{}) {
 	switch {
 	case m.lock:
 		return s.writer, nil
-	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // a scan can take long
+	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // modes with their own timeout are too slow for this pool
 		return s.checks, nil
 	case m.machine:
 		return s.pool, s.forMachines
@@ -183,7 +183,8 @@ func (t *tx) limit() {
 		strconv.FormatInt((t.mode.limit-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idle, 2*time.Second).Milliseconds(), 10))
 }
 
-// start queues the statements that precede all other work. They fail if this planed must not use the database.
+// start queues the guard statements that run before any other statement. They fail if this planed is not allowed
+// to use the database.
 func (t *tx) start() {
 	if t.limit(); t.mode.unguarded {
 		return
@@ -267,7 +268,7 @@ func (s *Store) query(ctx context.Context, sql string, in, out args, f func() er
 	return s.run(ctx, mode{once: f != nil}, func(t *tx) error { return t.query(sql, in, out, f) })
 }
 
-// scan is like query, for a statement that can read all machines.
+// scan is like query, but is meant for slow statements, such as those that read every machine.
 func (s *Store) scan(ctx context.Context, sql string, in, out args, f func() error) error {
 	return s.run(ctx, scanning, func(t *tx) error { return t.query(sql, in, out, f) })
 }
@@ -281,9 +282,9 @@ func (s *Store) exec(ctx context.Context, sql string, in ...any) (n int64, err e
 	return n, err
 }
 
-// evict ends the connections of replicas that hold a lock and have stopped in the middle of a round trip. The
-// time limits of the server do not cover that case. A database that lacks the necessary SQL functions returns an
-// error, which evict ignores.
+// evict terminates the connections of replicas that froze in the middle of a round trip while holding a lock.
+// The server's timeouts do not cover that case. evict ignores errors, because some databases lack the SQL
+// functions that it needs.
 func (s *Store) evict(ctx context.Context) {
 	s.run(ctx, mode{checks: true, unguarded: true}, func(t *tx) error {
 		return t.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity

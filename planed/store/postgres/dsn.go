@@ -37,11 +37,13 @@ func ReadDSN(file string) (secret.Text, error) {
 var (
 	commentLine = regexp.MustCompile(`(?m)^\s*#.*$`)
 	wrappedDSN  = regexp.MustCompile(`^["']|^(export +)?[A-Z_]+ *=|^[^:]*[^a-z]postgres(ql)?://`)
-	// pgx would take the password for the missing value, and the server would quote it in an error.
+	// missingValue matches an empty setting before the password, as in "user= password=x". pgx would parse the
+	// password as that setting's value, and the server would then quote it in an error.
 	missingValue = regexp.MustCompile(`=\s+(ssl)?password\s*=`)
 )
 
-// extractDSN removes comments, and refuses the mistakes that pgx would accept with another meaning.
+// extractDSN returns the connection string in file, without comments. It rejects common mistakes that pgx would
+// silently misinterpret.
 func extractDSN(file []byte) (secret.Text, error) {
 	text := strings.TrimSpace(commentLine.ReplaceAllString(string(textfile.Decode(file)), ""))
 	switch {
@@ -61,7 +63,7 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 	if err != nil && strings.Contains(err.Error(), "sslmode is invalid") {
 		return nil, errors.New("sslmode must be verify-full, verify-ca, require, prefer, allow or disable")
 	}
-	if err != nil || dsn.Empty() { // the error of pgx can quote the password
+	if err != nil || dsn.Empty() { // do not wrap the pgx error, which may contain the password
 		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
 	}
 	return c, nil

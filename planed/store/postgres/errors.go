@@ -60,7 +60,7 @@ func failed(err error) error {
 		class := e.Code[:min(2, len(e.Code))]
 		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
 			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
-			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // login, database, schema, rights
+			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
 	why := "the connection failed"
 	var errno syscall.Errno
@@ -90,8 +90,8 @@ func hasCode(err error, codes ...string) bool {
 	return ok && slices.Contains(codes, f.code)
 }
 
-// conflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or a
-// pause of this process.
+// conflict reports whether the server rolled a transaction back because of a serialization error, a deadlock or
+// an idle-in-transaction timeout.
 func conflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
 
 // lasting unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.

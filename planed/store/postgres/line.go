@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// A line is a queue that passes jobs to one worker in groups, because a round trip and a commit cost far more
-// than a row.
+// A line is a queue that hands jobs to a single worker in batches. The jobs in a batch share one round trip and
+// one commit, which cost far more than writing a row.
 type line[T any] struct {
 	pace
 	jobs  chan *job[T]
@@ -23,7 +23,7 @@ type pace struct {
 	// pause is how long the worker collects jobs for a group. It skips the pause if the group is full or if jobs
 	// are arriving one at a time.
 	pause  time.Duration
-	strict bool // every group waits for the whole pause, which limits the rate
+	strict bool // never skip the pause, so that it acts as a rate limit
 }
 
 type job[T any] struct {
@@ -82,7 +82,8 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 	return group
 }
 
-// do waits until the worker has finished a job. If ctx ends first, a job that has begun continues.
+// do queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
+// already started.
 func (l *line[T]) do(ctx context.Context, work T) error {
 	j := &job[T]{work: work, ctx: ctx, since: time.Now(), done: make(chan struct{})}
 	select {

@@ -38,7 +38,8 @@ func (q *search) starts(column, prefix string) string {
 	return fmt.Sprintf("%s >= %s AND %[1]s < %[3]s", column, q.text(prefix), q.text(string(beyond([]byte(prefix)))))
 }
 
-// state returns an expression for the number of a machine's state. It agrees with machine.Policy.Presence.
+// state returns an SQL expression that computes a machine's encoded state (see presences). The expression must
+// give the same presence as machine.Policy.Presence.
 func (q *search) state() string {
 	// first returns the earliest check time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// table names the columns that the store writes when it adds a row.
+// table holds the name of an SQL table and the columns that an INSERT sets.
 type table struct{ name, columns string }
 
 var (
@@ -44,7 +44,7 @@ func machineValues(r *machine.Row) args {
 	var h ledger.Hot
 	h.Warm(r)
 	labels, blockers := [][]byte{}, [][]byte{}
-	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // in a fixed order, so that the index sees no change
+	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // sorted, to avoid needless index updates
 		labels = append(labels, []byte(key+"="+r.Labels[key]))
 	}
 	for _, b := range r.Told.Blockers {
@@ -103,7 +103,7 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 func (t *tx) Machine(id string) (*machine.Row, error) {
 	where := `m.id = $1`
 	if t.mode.lock {
-		where += ` FOR UPDATE OF m` // UpdateMachine writes rows without the ledger lock
+		where += ` FOR UPDATE OF m` // lock the row, because UpdateMachine can write it without the ledger lock
 	}
 	rows, err := t.machines(where, []byte(id))
 	if err != nil || len(rows) == 0 {
@@ -148,7 +148,7 @@ func (t *tx) Owns(person string) (owns bool, err error) {
 }
 
 // Import adds new rows and their audit events in one transaction. It does not check permissions. Benchmarks use
-// it, because a million single admissions take too long.
+// it, because admitting a million machines one by one takes too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
 	return s.updates.do(ctx, func(t *tx) error {
 		for _, r := range rows {
@@ -158,10 +158,11 @@ func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.
 	})
 }
 
-// chunk is how many rows a list reads at once. A row can be 64 KB, and many clients can be slow.
+// chunk is how many rows a listing reads at once. It is small to bound memory use: a row can be 64 KB, and every
+// slow client holds one chunk.
 const chunk = 128
 
-// eachOf calls f for the rows that an SQL condition selects, after it has released the connection.
+// eachOf calls f for each row that matches an SQL condition. No database connection is held while f runs.
 func (s *Store) eachOf(ctx context.Context, f func(*machine.Row) error, where string, in ...any) error {
 	var rows []*machine.Row
 	err := s.run(ctx, reading, func(t *tx) (err error) {

@@ -43,7 +43,7 @@ func (s *Store) Stats() store.Stats {
 	return n
 }
 
-// expire removes what has expired. Every replica runs it every hour, so a failure needs no handling.
+// expire deletes expired records. It ignores errors, because every replica calls it again an hour later.
 func (s *Store) expire(ctx context.Context, now time.Time) {
 	s.Expire(ctx, now)
 	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))

@@ -27,7 +27,7 @@ const (
 	Left     State = "left"
 )
 
-// Err returns the reason why a database in this state cannot be served, or nil if it can.
+// Err returns nil if replicas can use a database in this state, and otherwise an error that says why not.
 func (s State) Err() error {
 	switch s {
 	case Live:
@@ -40,7 +40,7 @@ func (s State) Err() error {
 	return ErrMoving
 }
 
-// Status is the state of a database, with the token of the move that set the state.
+// Status holds the state of a database, and a token that identifies the migration that set this state.
 type Status struct {
 	State State
 	Token string
@@ -48,7 +48,7 @@ type Status struct {
 
 var errOtherMove = errors.New("another planed migrate has changed the database")
 
-// Database gives the packages migrate and restore access to a database, whatever its state.
+// Database is a handle for packages migrate and restore. Unlike a Store, it works in any State.
 type Database struct{ s *Store }
 
 // Connect prepares the connections to a plane's database. "origin" identifies the plane.

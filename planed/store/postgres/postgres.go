@@ -1,10 +1,10 @@
 // Package postgres keeps the store of a plane in a PostgreSQL database, which several replicas share. Package
-// ledger has the rules and the formats of the records.
+// ledger defines the rules and the record formats.
 //
 // # Why replicas agree
 //
-//   - No replica has a copy of a row. Every decision reads the database after its request arrived. The same
-//     round trip verifies that the server accepts writes, so an outdated standby decides nothing.
+//   - Replicas do not cache rows. They read the database again for every request. The same round trip verifies
+//     that the server accepts writes, so no decision relies on an outdated standby.
 //   - Changes take the ledger lock: they lock the only row in the "plane" table, which holds the head of the
 //     audit log. They therefore run one at a time. If a replica hangs, the server ends its transaction.
 //   - A change skips that lock if it affects only one machine and needs no audit entry. It writes the row only
@@ -37,7 +37,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// Options are the options of Open. The zero value is for a running plane.
+// Options configures Open. The zero value suits a plane in normal operation.
 type Options struct {
 	Create bool // turn an empty database into an empty plane
 	// Offline opens the store for maintenance. The store then sends no heartbeat, and can read a primary server
@@ -60,7 +60,7 @@ type Store struct {
 	pool   *pgxpool.Pool
 	checks *pgxpool.Pool // for checks and heartbeats, so that slow queries cannot make machines look absent
 	writer *pgxpool.Pool // for changes under the ledger lock
-	moving bool          // set if a Database uses the store to move a plane; disables the State check
+	moving bool          // the store belongs to a Database, so it works in any State
 
 	forMachines, forScans chan struct{} // see poolFor
 
@@ -174,7 +174,8 @@ func (s *Store) every(ctx context.Context, d time.Duration, f func()) {
 	})
 }
 
-// Flush writes the uses of tokens and of retiring material. It also makes earlier asynchronous commits durable.
+// Flush writes the buffered usage data for tokens and retiring material. It also makes earlier asynchronous
+// commits durable.
 func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil

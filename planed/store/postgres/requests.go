@@ -18,8 +18,8 @@ func requestValues(w *enroll.Waiting) args {
 		ledger.EncodeRequest(w.Request)}
 }
 
-// networks gives each network a random label, so that the database holds nothing that is derived from an address
-// (R18). The rate limit on requests also bounds the number of labels.
+// networks maps each client network to a random label, so that nothing derived from an IP address reaches the
+// database (R18). The map stays small because approval requests are rate-limited.
 type networks struct {
 	sync.Mutex
 	labels map[enroll.Network]enroll.Network
@@ -104,7 +104,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 			gone = append(gone, []byte(d.Hex()))
 		}
 	}
-	// A person may have looked at a request since the query above.
+	// Check "looked" again: a request must not be evicted if a person has viewed it since the query above.
 	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
 }
 

@@ -34,7 +34,7 @@ func (s *Store) version(ctx context.Context) (has int, err error) {
 }
 
 // migrate applies the missing migrations, each in one transaction. If several replicas try at once, one succeeds
-// and the others find its result.
+// and the others see that the migration is already applied.
 func (s *Store) migrate(ctx context.Context, create bool) error {
 	var last error
 	for tried := -1; ; {

@@ -59,8 +59,8 @@ func (s *Store) CallerUsed(kind, path string, now time.Time) {
 	s.uses.add(user{kind, true, path}, 1, now)
 }
 
-// flushUses writes the collected uses. If the answer to a commit is lost, the uses may be counted twice, which
-// can only delay a rotation.
+// flushUses writes the buffered use counts. If the reply to a commit is lost, they may be added twice. This is
+// safe: at worst, it delays a rotation.
 func (s *Store) flushUses(ctx context.Context) (err error) {
 	u := &s.uses
 	u.flushing.Lock()
@@ -163,5 +163,5 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 	return ids, err
 }
 
-// Since returns the end of the last outage. Earlier uses may be lost.
+// Since returns when the last outage ended. Use counts from before that time may be incomplete.
 func (s *Store) Since() time.Time { return s.Epoch().Opened }

@@ -88,7 +88,7 @@ func auditPrune(t *testing.T, f Fixture) {
 	}
 	check("after the removal")
 	if n, err := prune(1, audit.Head(last)); n != 0 || err != nil {
-		t.Errorf("the same removal again removed %d entries, want 0: %v", n, err)
+		t.Errorf("repeating the prune removed %d entries, want 0: %v", n, err)
 	}
 	f.Crash(t, s)
 	s = f.Open(t)

@@ -98,7 +98,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: cert, Generation: 2, Digest: two, At: Base}); err != nil || !did.Staged {
 		t.Error(did, err)
 	}
-	is("the next generation, before a person asks for the move to bearer", check(machine.Bearer(two)), identity.Barred)
+	is("the next bearer secret, before a switch to bearer is requested", check(machine.Bearer(two)), identity.Barred)
 	ask(identity.Bearer)
 	is("the key, before the next generation is used", check(cert), identity.Current)
 	is("the old generation", check(machine.Bearer(one)), identity.Barred)
@@ -115,14 +115,14 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}
 	again := machine.Proof{Digest: thiefs, Key: true}
 	is("another key", certify(two, secret.Digest{}, thiefs), identity.Current)
-	is("its first use", check(again), identity.Next)
+	is("the new key's first use", check(again), identity.Next)
 	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	crash()
 	is("the key of a machine that was deleted", check(again), identity.Revoked)
 	is("its bearer", check(machine.Bearer(two)), identity.Revoked)
-	is("a certificate for it", certify(two, thiefs, thiefs), identity.Revoked)
+	is("a certificate request from a deleted machine", certify(two, thiefs, thiefs), identity.Revoked)
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}

@@ -49,8 +49,8 @@ func apply(t testing.TB, s store.Store, at time.Time) applicant {
 	return a
 }
 
-// enrollments tests that a request can be approved only once, and that only the requesting machine can collect
-// the approval, also once. Used, denied, expired and replaced codes must look like unknown codes.
+// enrollments tests that a request can be approved only once, and that the approval can be collected only once
+// and only by the requesting machine. Used, denied, expired and replaced codes must look like unknown codes.
 func enrollments(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
@@ -148,8 +148,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != identity.Replaced {
 		t.Fatal(did, err)
 	}
-	// A machine whose credential has worked is not admitted again, and its request
-	// stays open (R23).
+	// Approval must fail for a machine that has already used its credential, and the request must stay pending
+	// (R23).
 	if c, err := s.Check(ctx, store.Check{Machine: did.Row.ID, Check: machine.Check{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
 		Body: func() (*wire.CheckBody, error) { b := Running(); return &b, nil }}); err != nil || c.Standing != identity.Current {
 		t.Fatal(c, err)
@@ -283,17 +283,17 @@ func floods(t *testing.T, f Fixture) { // R7
 	}
 	before := kept()
 	if before > enroll.MaxPending || before < enroll.MaxPending/2 {
-		t.Errorf("%d requests wait", before)
+		t.Errorf("unexpected number of pending requests: %d", before)
 	}
 	for i, a := range machines {
 		if _, err := s.Poll(t.Context(), a.poll.Digest(), Base); err != nil {
-			t.Errorf("machine %d lost its place: %v", i, err)
+			t.Errorf("the request from machine %d was evicted: %v", i, err)
 		}
 	}
 	s.Close()
 	s = f.Open(t)
 	if after := kept(); after != before {
-		t.Errorf("%d requests wait after a restart, %d before", after, before)
+		t.Errorf("%d requests are pending after a restart, %d were pending before", after, before)
 	}
 	if d, err := s.Decide(t.Context(), store.Decision{By: Member, At: Base, Code: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
 		t.Errorf("%+v, %v", d, err)

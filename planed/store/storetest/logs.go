@@ -38,7 +38,7 @@ func uploads(t *testing.T, f Fixture) { // R16
 	stores(false, b, time.Time{}, "not requested")
 	first := b.wish(t, s, wire.RequestLogs, 50)
 	if got := b.wish(t, s, wire.RequestLogs, 10); got != first {
-		t.Fatal("a request for fewer lines did not join the open one:", got)
+		t.Fatal("a request for fewer lines was not merged into the pending request:", got)
 	}
 	second := b.wish(t, s, wire.RequestLogs, 500)
 	stores(false, b, first.Logs, "too few lines")
@@ -86,7 +86,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 		Check: machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
 		Body:  func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {
-		t.Fatal("want an accepted check with the open request, got", did, err)
+		t.Fatal("want an accepted check that reports the pending log request, got", did, err)
 	}
 }
 

@@ -105,7 +105,7 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	f.Crash(t, s)
 	s = f.Open(t)
 	look(s)
-	// Uses that were not flushed are lost, but the last presented version is not.
+	// A crash loses the unflushed use counts, but keeps the version that the machine last presented.
 	gated(t, s, behind, 2, false, Base.Add(8*time.Second))
 	s.MachineUsed(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
 	f.Crash(t, s)
@@ -113,7 +113,7 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.Gate != 2 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	// Another version is retiring now, so the count starts at zero.
+	// Aborting changes which version is retiring, so the use count restarts at zero.
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.Actor, nil, Base) })
 	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 0 || got.Behind != 2 || !got.Last.IsZero() {
 		t.Errorf("after the abort: %+v", got)
@@ -171,8 +171,8 @@ func steering(t *testing.T, f Fixture) { // R26
 	s.Close()
 }
 
-// materialStandings tests that fetching material needs a working credential, and that the first use
-// of the next generation makes it the current one.
+// materialStandings tests that fetching material needs a valid credential, and that a staged credential becomes
+// current on its first use.
 func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	s := f.Open(t)
 	b := newBox(t, s, Owner)

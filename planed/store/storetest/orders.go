@@ -89,15 +89,15 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 		submit(t, s, b, id, Owner, nil)
 	}
 	if id := other.claim(t, s, Base); id != "" {
-		t.Errorf("another machine gets order %s", id)
+		t.Errorf("the wrong machine received order %s", id)
 	}
 	if id := b.claim(t, s, Base); id != "a" {
-		t.Errorf("the machine gets order %q first", id)
+		t.Errorf("the first claim returned the wrong order %q", id)
 	}
 	exit := 0
 	b.report(t, s, "a", wire.OrderReport{State: wire.OrderDone, Exit: &exit})
 	if id := b.claim(t, s, Base); id != "b" {
-		t.Errorf("the machine gets order %q next", id)
+		t.Errorf("the next claim returned the wrong order %q", id)
 	}
 	f.Crash(t, s)
 	s = f.Open(t)
@@ -106,16 +106,16 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 		t.Errorf("%+v", n)
 	}
 	if r := row(t, s, b.ID); r.Waiting != 1 || r.Claimed != 1 {
-		t.Errorf("%d orders wait, and the machine has %d", r.Waiting, r.Claimed)
+		t.Errorf("unexpected order counts: %d waiting, %d claimed", r.Waiting, r.Claimed)
 	}
 	if out := b.send(t, s, b.Secret, Base); !out.Orders {
 		t.Error("a check does not announce the order")
 	}
 	if id := b.claim(t, s, Base); id != "b" {
-		t.Errorf("the machine gets order %q instead of the one whose answer was lost", id)
+		t.Errorf("a retried claim returned order %q, want the same order as before", id)
 	}
 	if id := b.claim(t, s, Base, "b"); id != "c" {
-		t.Errorf("the machine gets order %q last", id)
+		t.Errorf("the last claim returned the wrong order %q", id)
 	}
 	wantStates(t, s, b, Base, "c claimed", "b claimed", "a done")
 	clean(t, s)
@@ -137,7 +137,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	}
 	other := newBox(t, s, Owner)
 	if did, err := s.ReportOrder(t.Context(), other.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Order != nil {
-		t.Errorf("another machine reports about the order: %v, %v", did.Order, err)
+		t.Errorf("a report from the wrong machine was not ignored: %v, %v", did.Order, err)
 	}
 	// Claiming an order with the next secret promotes that secret, just as a check does.
 	next := secret.New("fm_")
@@ -164,7 +164,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 		t.Error(o, created, err)
 	}
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Other, Base); !errors.Is(err, order.ErrTaken) {
-		t.Errorf("another person gets the order: %v", err)
+		t.Errorf("unexpected result when another person submits the same order: %v", err)
 	}
 	sub.Content = secret.Of("other").Digest().Hex()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrTaken) {
@@ -172,7 +172,7 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 	}
 	sub.Machine = newBox(t, s, Owner).ID
 	if _, created, err := s.SubmitOrder(t.Context(), sub, Member, Base); err != nil || !created {
-		t.Errorf("another machine cannot have an order with the same ID: %v", err)
+		t.Errorf("reusing an order ID for another machine failed: %v", err)
 	}
 	sub.Machine = wire.NewMachineID()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, store.ErrNotFound) {
@@ -242,10 +242,10 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 		t.Errorf("%+v, %v", did, err)
 	}
 	wantStates(t, s, boxes["locked"], Base, "waits cancelled person_locked", "has claimed")
-	// The plane has handed out the order "has", but the machine does not list it, as if the answer
-	// was lost. The plane must not send it again, because the submitter is locked.
+	// Simulate a lost reply: the plane has delivered the order named "has", but the machine's claim does not
+	// list it. The plane must not deliver it again, because the submitter is locked.
 	if id := boxes["locked"].claim(t, s, Base); id != "" {
-		t.Errorf("the machine gets order %s of a locked person", id)
+		t.Errorf("the machine received order %s although its submitter is locked", id)
 	}
 	wantStates(t, s, boxes["locked"], Base, "waits cancelled person_locked", "has cancelled person_locked")
 	clean(t, s)
@@ -310,7 +310,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 			}
 			filter.Before = next
 		}
-		t.Fatal("the list has no end")
+		t.Fatal("pagination does not terminate")
 		return nil
 	}
 	all := []string{"theirs", "o4", "o3", "o2", "o1", "o0"}
@@ -335,7 +335,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 		}
 	}
 	if _, err := s.CancelOrder(t.Context(), b.ID, "o3", Other, Base); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("another person cancels the order: %v", err)
+		t.Errorf("unexpected result when another person cancels the order: %v", err)
 	}
 	if o, err := s.CancelOrder(t.Context(), b.ID, "o3", Member, Base); err != nil || o.State != wire.OrderCancelled {
 		t.Error(o, err)

@@ -46,7 +46,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if err := s.CreateToken(ctx, k, tok.Digest(), Member); err != nil {
 		t.Fatal(err)
 	}
-	// An attacker may have created this invitation with mo's session.
+	// Create an invitation as the person "mo", as an attacker with a stolen session might.
 	made := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{Actor: "person:mo", Session: mo.Digest(), Digest: made.Digest(), Person: "eve", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
 		t.Fatal(err)
@@ -317,7 +317,7 @@ func claimedKeys(t *testing.T, f Fixture) {
 	}
 	var others *store.OthersKeyError
 	if p, err := invited("ola", "SHA256:m"); !errors.As(err, &others) || others.Owner != "mo" || others.Invited != "ola" {
-		t.Errorf("login with the invitation of ola and the key of mo: %q, %v, want OthersKeyError", p.Name, err)
+		t.Errorf("login with ola's invitation and mo's key: %q, %v, want OthersKeyError", p.Name, err)
 	}
 	add.Name, add.AddKey = "dana", &store.Key{Fingerprint: "SHA256:d2", Key: "ssh-ed25519 AAAA"}
 	if _, err := s.ChangePerson(ctx, add); err != nil {
@@ -327,6 +327,6 @@ func claimedKeys(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 	if _, err := invited("ola", "SHA256:d2"); !errors.Is(err, store.ErrLastOwner) {
-		t.Errorf("login that takes the only key of the last owner: %v, want ErrLastOwner", err)
+		t.Errorf("login that would reassign the last owner's only key: %v, want ErrLastOwner", err)
 	}
 }

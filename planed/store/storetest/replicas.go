@@ -37,7 +37,7 @@ func sharedRecords(t *testing.T, f Fixture) {
 		}
 	}
 	if err := s.Share(ctx, store.Record{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
-		t.Errorf("a change of a missing record: %v", err)
+		t.Errorf("unexpected result when updating a missing record: %v", err)
 	}
 	if err := s.Share(ctx, store.Record{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func rotation(t *testing.T, f Fixture) { // R20
 	if st, err := rotate(two, 2, two.Digest()); err != nil || st != identity.Current {
 		t.Fatal("a repeated rotation must be accepted:", st, err)
 	}
-	// Presenting the next generation in a rotation also makes it the current one.
+	// A staged secret also becomes current when it authenticates a rotation request.
 	three, four := secret.New("fm_"), secret.New("fm_")
 	rotate(two, 3, three.Digest())
 	if st, err := rotate(three, 4, four.Digest()); err != nil || st != identity.Next {
@@ -88,7 +88,7 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	}
 	asked := ask(Base.Add(time.Hour), time.Hour)
 	if again := ask(Base.Add(2*time.Hour), time.Hour); asked.IsZero() || !again.Equal(asked) {
-		t.Fatal("the second request did not join the first:", asked, again)
+		t.Fatal("the second request was not merged into the first:", asked, again)
 	}
 	want("asked, then silent", store.Rotations{Requested: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+time.Minute))
@@ -106,10 +106,9 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	b.Body.Echo.Rotate = &asked
 	b.send(t, s, two, Base.Add(time.Hour+7*time.Minute))
 	want("used", store.Rotations{})
-	// After the clock was set back, a new request must not get the time of a
-	// request that was already answered.
+	// Even if the clock is set back, a new request must get a later timestamp than all answered requests.
 	if at := ask(Base.Add(-time.Hour), 0); !at.After(Base.Add(time.Hour + 7*time.Minute)) {
-		t.Fatal("the new request has the time of a request that may already be answered:", at)
+		t.Fatal("the new request's timestamp is not later than the earlier ones:", at)
 	}
 	b.Body.Echo.Rotate = nil
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
@@ -149,7 +148,7 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	all.Wait()
 	for _, at := range got {
 		if at.IsZero() || !at.Equal(got[0]) {
-			t.Fatal("the requests did not become one:", got)
+			t.Fatal("the requests were not merged:", got)
 		}
 	}
 	b.Body.Echo.Rotate = &got[0]
@@ -178,7 +177,7 @@ func requests(t *testing.T, f Fixture) { // R16
 	wrong := Base.Add(-time.Second)
 	b.Body.Echo.Logs = &wrong
 	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.Equal(Base) {
-		t.Fatal("an answer with another time cleared the request")
+		t.Fatal("an answer with the wrong timestamp cleared the request")
 	}
 	right := Base
 	b.Body.Echo.Logs = &right

@@ -421,7 +421,7 @@ func reopen(t *testing.T, f Fixture) {
 	if out := b.send(t, s, two, Base); out.Standing != identity.Next {
 		t.Error(out)
 	}
-	// The store has acknowledged the promotion, so the promotion must survive a crash.
+	// The store has confirmed that the staged secret is now current, so this change must survive a crash.
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()

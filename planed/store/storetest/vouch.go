@@ -77,7 +77,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			for what, err := range rights(t, s, by, Base.Add(c.after)) {
 				want := c.want
 				if what == "add a key" && want == vouch.ErrUntouched {
-					want = nil // none of dana's security keys can vouch yet, so she need not touch one to add a key
+					want = nil // dana has no usable security key yet, so adding a key is exempt
 				}
 				if !errors.Is(err, want) {
 					t.Errorf("%s: %v, want %v", what, err, want)
@@ -119,7 +119,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 			}
 		}
 	}
-	// A key that is used with an invitation vouches at once.
+	// A key that was registered through an invitation can authorize changes immediately.
 	if err := add(Owner, "SHA256:other", Base); err != nil {
 		t.Fatal(err)
 	}
@@ -234,7 +234,7 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 		}
 	}
 	if _, err := s.Principal(ctx, dana.Digest(), Base); err != nil {
-		t.Fatal("browser sessions ended the login session:", err)
+		t.Fatal("opening many browser sessions evicted the login session:", err)
 	}
 	end := Base.Add(12 * time.Hour) // when the login session expires
 	web, err := open(end.Add(-time.Minute))
@@ -256,7 +256,7 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 	late := Owner
 	late.Session = web.Digest()
 	if _, err := s.Look(ctx, secret.New("").Digest(), late, end.Add(-1)); !errors.Is(err, store.ErrSessionEnded) {
-		t.Error("late request of a browser session that ended, want ErrSessionEnded:", err)
+		t.Error("request after the browser session ended, want ErrSessionEnded:", err)
 	}
 }
 
@@ -289,16 +289,16 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	ownLink := link(own)
 	link(stolen)
 	if _, err := s.SpendLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
-		t.Error("the link of another login session ended:", err)
+		t.Error("a link from another login session was revoked:", err)
 	}
 	for i := range 70 {
 		open("SHA256:stolen", Base.Add(time.Duration(i+1)*time.Second))
 	}
 	if _, err := s.Principal(ctx, own.Digest(), Base); err != nil {
-		t.Error("the session of another key ended:", err)
+		t.Error("a session opened with another key was revoked:", err)
 	}
 	if _, err := s.Principal(ctx, stolen.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
-		t.Error("the oldest of 71 sessions of one key, want ErrNotFound:", err)
+		t.Error("the oldest of 71 sessions opened with one key, want ErrNotFound:", err)
 	}
 }
 
