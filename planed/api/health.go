@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pingEvery is how long the result of a database ping is cached. Anybody can request /healthz, so it must
-	// not query the database every time.
+	// pingEvery is how long the result of a database ping is cached. Anybody can request /healthz, so the
+	// handler must not query the database every time.
 	pingEvery = time.Second
 	pingFor   = 2 * time.Second
 )
@@ -26,8 +26,8 @@ var (
 	errNoDatabase = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
 )
 
-// health decides whether a balancer should send requests to this process. Overload does not count as
-// unhealthy, because the other replicas would then get even more requests.
+// health decides whether a load balancer should send requests to this process. An overloaded process still
+// reports itself as healthy, because otherwise the other replicas would get even more requests.
 type health struct {
 	draining atomic.Bool
 
@@ -39,7 +39,7 @@ type health struct {
 // Drain makes /healthz fail from now on. All other routes keep working.
 func (a *API) Drain() { a.health.draining.Store(true) }
 
-// unhealthy returns why this process should get no requests, or nil.
+// unhealthy returns nil if this process can serve requests. Otherwise, the error gives the reason.
 func (a *API) unhealthy() error {
 	h := &a.health
 	if h.draining.Load() {
@@ -48,7 +48,8 @@ func (a *API) unhealthy() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if a.Now().Sub(h.pinged).Abs() >= pingEvery {
-		// Do not use a request's context: a client that hangs up must not decide the answer for others.
+		// Do not use the request's context. The result is cached, so a client that disconnects would make the
+		// health check fail for all other clients.
 		ctx, cancel := context.WithTimeout(context.Background(), pingFor)
 		defer cancel()
 		h.failed = a.Store.Ping(ctx) != nil

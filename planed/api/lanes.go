@@ -17,7 +17,7 @@ func (a *API) laneOf(rt *Route, c *call) lane {
 	switch rt.Who {
 	case Machine:
 		return machineLane
-	case Sleeper: // these routes need no gate token, but strangers must not fill machineLane
+	case Sleeper: // these routes need no gate token, so keep their callers out of machineLane
 		if a.Gate != nil && verified(c.r.TLS) == nil {
 			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
 				return publicLane
@@ -39,9 +39,9 @@ func (a *API) width(l lane) int64 {
 	return int64(a.MaxConcurrent)
 }
 
-// lostCheck reports whether a 503 may have kept a machine from checking. Certificate requests are included,
-// because some machines need a new certificate before they can check. Failures that the client can cause
-// itself, by hanging up or sending slowly, are excluded.
+// lostCheck reports whether a request that failed with status 503 may have made a machine miss a check. This
+// includes certificate requests, because some machines need a new certificate before they can check. It
+// excludes failures that a client can cause by disconnecting or sending slowly.
 func lostCheck(rt *Route, c *call, err error) bool {
 	return (rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate) && (c.machine || err == errCutOff) && c.ctx().Err() == nil
 }

@@ -30,7 +30,7 @@ func (a *API) machines(c *call) error {
 	return a.listByID(c, f.Selection, head)
 }
 
-// pageBytes is the size at which a page is cut short, because a client holds the whole page in memory.
+// pageBytes limits the size of one page of a machine list, because the client holds the whole page in memory.
 const pageBytes = 4 << 20
 
 var errPageFull = errors.New("the page is full")
@@ -64,7 +64,7 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 	})
 }
 
-// maxSorted is how many IDs one request sorts in memory.
+// maxSorted is the maximum number of machine IDs that one request may sort in memory.
 const maxSorted = 10_000
 
 func byID(p, q wire.MachinePlace) int { return strings.Compare(p.ID, q.ID) }
@@ -79,7 +79,7 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 	return a.stream(c, head, func(add func(any) error) error {
 		send := func(r *machine.Row) error {
 			current, epoch := sel, a.Store.Epoch()
-			if current.Now = a.Now(); !current.Selects(r, epoch) { // a long list can take minutes
+			if current.Now = a.Now(); !current.Selects(r, epoch) { // refresh the time: a list can take minutes
 				return nil
 			}
 			return add(r.View(a.Policy, epoch, current.Now))

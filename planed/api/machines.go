@@ -44,8 +44,8 @@ func notFound(err error, id string) error {
 	return err
 }
 
-// admit is POST /v1/machines. The request contains only digests, so the plane
-// cannot leak the secrets.
+// admit is POST /v1/machines. The request contains only the digests of the machine's credential and
+// installation ID, so the plane cannot leak either secret.
 func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	inst, err := secret.ParseDigest(req.InstallationDigest)
 	if err != nil || inst.IsZero() {
@@ -181,7 +181,7 @@ func (a *API) label(c *call, req wire.LabelRequest) error {
 	return a.editAndShow(c, store.Change{Label: &store.LabelChange{Set: req.Set, Remove: req.Remove}})
 }
 
-// maxAge limits older_than_s.
+// maxAge is the maximum value of the request field "older_than_s".
 const maxAge = 100 * 365 * 24 * time.Hour
 
 // requestScopes maps each kind of request to the scope that a token needs for it.

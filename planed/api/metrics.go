@@ -19,7 +19,7 @@ import (
 // an address.
 type metrics struct {
 	registry    *prometheus.Registry
-	checks      [identity.Barred + 1]prometheus.Counter // number of checks, by standing
+	checks      [identity.Barred + 1]prometheus.Counter // number of checks, indexed by identity.Standing
 	checkFailed prometheus.Counter
 	staged      prometheus.Counter
 	confirmed   prometheus.Counter
@@ -30,10 +30,10 @@ type metrics struct {
 	ahead       prometheus.Observer // skew of machine clocks that are ahead
 	behind      prometheus.Observer
 	gateRefused prometheus.Counter
-	// Uses of the retiring gate token.
+	// Requests that still use the old gate token during a rotation, from machines and from unknown callers.
 	retiringMachine, retiringUnknown prometheus.Counter
 
-	rotations    *steps // nil until an engine is added
+	rotations    *steps // nil until the first rotation engine is registered
 	certificates struct{ issued, refused prometheus.Counter }
 	orders       orderCounters
 	uploads      struct{ stored, ignored, refused prometheus.Counter }
@@ -194,8 +194,7 @@ func (c *pending) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// rotates adds the metrics of an engine. All engines must be added before the first
-// collection.
+// rotates registers the metrics of a rotation engine. Register all engines before the first scrape.
 func (m *metrics) rotates(e *rotation.Engine, now func() time.Time) {
 	if m.rotations == nil {
 		m.rotations = &steps{now: now}
@@ -204,7 +203,7 @@ func (m *metrics) rotates(e *rotation.Engine, now func() time.Time) {
 	m.rotations.engines = append(m.rotations.engines, e)
 }
 
-// steps collects the state of the engines' rotations.
+// steps is a Prometheus collector that reports the progress of each rotation engine.
 type steps struct {
 	engines []*rotation.Engine
 	now     func() time.Time

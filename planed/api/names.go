@@ -52,7 +52,7 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 }
 
 // named finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
-// instead. On return, sel includes the condition that was used.
+// instead. On return, sel contains the name or prefix filter of the last search.
 func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) ([]wire.MachinePlace, error) {
 	sel.Name = word
 	places, err := a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)

@@ -71,7 +71,7 @@ func (a *API) showOrder(c *call, o *order.Order) error {
 // reads each one from the store only once.
 func (a *API) orderViewer(c *call) func(*order.Order) (wire.OrderRecord, error) {
 	type known struct {
-		m    *wire.Machine // nil: the machine was deleted
+		m    *wire.Machine // nil if the machine was deleted
 		name string
 	}
 	machines := map[string]known{}
@@ -117,7 +117,7 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	switch f.State {
 	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
-		return f, fmt.Errorf("%.64q is not a state of an order", f.State)
+		return f, fmt.Errorf("%.64q is not a valid order state", f.State)
 	}
 	switch {
 	case f.Machine != "" && !wire.IsMachineID(f.Machine):
@@ -214,7 +214,7 @@ func (a *API) cancelOrder(c *call) error {
 	return a.showOrder(c, o)
 }
 
-// refusedOrder explains why an order was not submitted or not cancelled.
+// refusedOrder converts a store error from submitting or cancelling an order into an API error with a hint.
 func refusedOrder(err error, machine, id string) error {
 	r := &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict}}
 	switch {

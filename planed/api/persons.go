@@ -94,8 +94,8 @@ func (a *API) unlockPerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Unlock: true}, wire.PersonUnlocked)
 }
 
-// unlockSince is POST /v1/persons/{name}/unlock-since. It has a path of its own, because
-// older planes ignore the body of an unlock and would keep all keys.
+// unlockSince is POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
+// older planes ignore that route's body and would unlock the person without removing any keys.
 func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if req.Since.IsZero() {
 		return bad(`"since" is missing`)
@@ -160,8 +160,8 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 // maxSignerOn is the maximum length of PersonChanged.SignerOn.
 const maxSignerOn = 1000
 
-// leftWith reports in out what remains after a change to a person: how many machines a locked or removed person
-// still owns, and which machines still accept orders signed with one of the given keys.
+// leftWith adds two facts to the response "out": how many machines a locked or removed person still owns, and
+// which machines still accept orders signed with one of the given keys.
 func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonChanged) error {
 	return a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {

@@ -18,21 +18,21 @@ import (
 //
 //   - The person's bucket is the overall limit: new sessions, keys and tokens add no credit.
 //   - The other buckets are smaller, so one stolen session, key or token cannot use up the credit that the
-//     person needs to lock the thief out. A thief whose key vouches (see package vouch) can do more harm: add
-//     keys until the person's credit runs out, or remove the person's other keys. Another owner must then
-//     lock the person.
+//     person needs to lock the thief out. A thief who has a key that can authorize changes (see package vouch)
+//     can do more harm: add keys until the person's credit runs out, or remove the person's other keys. Another
+//     owner must then lock the person.
 //
 // Every bucket regains one credit per second. Its capacity grows with the number of machines, because
 // commands such as fleet label can change all machines at once.
 //
-// A new machine thus adds more credit than its admission costs, so these buckets cannot limit admissions.
-// Each admission is therefore also charged to a second set of buckets with a fixed capacity.
+// Admitting a machine thus adds more credit than it costs, so these buckets cannot limit admissions. Each
+// admission is therefore also charged to a second set of buckets with a fixed capacity.
 type quota struct {
 	now  func() time.Time
 	mu   sync.Mutex
 	full map[string]time.Time // when each bucket will be full again, by name
-	// machines is the peak number of machines since all buckets were last full. Using the peak keeps their
-	// capacity from shrinking during a bulk deletion.
+	// machines is the peak fleet size. It is reset when all buckets are full. Bucket capacity is based on the
+	// peak so that it does not shrink during a bulk deletion.
 	machines int
 }
 
@@ -44,7 +44,7 @@ const (
 // account describes one rate-limit bucket.
 type account struct {
 	name  string
-	times int  // capacity, as a multiple of a session's capacity
+	times int // capacity, as a multiple of the capacity of a session's bucket
 	fixed bool // the capacity does not depend on the number of machines
 }
 

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Anybody can open a connection and announce a body. The memory for bodies is
-// therefore limited in three ways:
+// Anybody can open a connection and claim to send a large request body. The memory for bodies is therefore
+// limited in three ways:
 //
 //   - The plane checks a person's session or token before it reads the first byte
 //     of the body. If the body is large, it also checks the credential of a machine
@@ -36,8 +36,8 @@ func (a *API) receive(rt *Route, c *call) error {
 		if err := a.identify(rt, c); err != nil {
 			return err
 		}
-		// Wait before reading the body, so that the bodies of waiting requests need no memory. A logout does
-		// not wait, because a thief may be holding all of the session's slots.
+		// Acquire a concurrency slot before reading the body, so that queued requests use no buffer memory. A
+		// logout needs no slot, because somebody who has stolen the session may be holding all of its slots.
 		if rt.Path != wire.PathLogout {
 			var err error
 			if c.leave, err = a.slots.enter(c.ctx(), a.shares(c.with, c.who)); err != nil {
@@ -157,7 +157,7 @@ func abandonBody(w http.ResponseWriter, r *http.Request) {
 const (
 	// unreadMost is the budget for the buffers of all incomplete bodies together, in bytes.
 	unreadMost = 16 << 20
-	// pace is the rate, in bytes per second, at which a body must arrive to avoid building up lag.
+	// pace is the minimum expected transfer rate of a request body, in bytes per second (see the bodies type).
 	pace = 1 << 10
 )
 
@@ -176,11 +176,11 @@ type bodies struct {
 	open map[*incoming]struct{}
 }
 
-// incoming is one incomplete body.
+// incoming tracks a request body that is still being received.
 type incoming struct {
 	w       http.ResponseWriter
 	size    int           // size of its buffer in bytes
-	lag     time.Duration // as of the last update (see the bodies type)
+	lag     time.Duration // how far the transfer was behind the minimum rate at the last update
 	at      time.Time
 	givenUp bool
 }
@@ -215,8 +215,8 @@ func (b *bodies) grew(in *incoming, n, size int) {
 	}
 }
 
-// relieve abandons the slowest bodies. Sorting all bodies is expensive, so it frees a sixteenth of the budget
-// at once and rarely has to run. The caller holds b.mu.
+// relieve abandons the slowest bodies. Sorting all bodies is expensive, so each call frees a sixteenth of the
+// memory budget to keep calls rare. The caller holds b.mu.
 func (b *bodies) relieve(now time.Time) {
 	all := make([]*incoming, 0, len(b.open))
 	for in := range b.open {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// refusal is an error with its HTTP response.
+// refusal is an error that carries the HTTP status and body to send to the client.
 type refusal struct {
 	status int
 	detail wire.ErrorDetail

@@ -20,9 +20,9 @@ func unavailable(err error) bool {
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// upToDate returns an error if this replica's cached state is too stale to handle the request. If the gate
-// token or host name would be refused, upToDate reloads the state, because another replica may have just made
-// that value valid.
+// upToDate returns an error if this replica's cached state is too stale to handle the request. If the cache
+// does not recognize the request's gate token or host name, upToDate reloads it first, because another replica
+// may have just started a rotation.
 func (a *API) upToDate(rt *Route, c *call) error {
 	switch {
 	case a.Member == nil:
@@ -43,7 +43,7 @@ func (a *API) upToDate(rt *Route, c *call) error {
 	return nil
 }
 
-// refresh waits until this replica has loaded any material that other replicas have changed.
+// refresh waits until this replica has loaded the latest gate token, URL and trust roots from the database.
 func (a *API) refresh(c *call) error {
 	if a.Member == nil {
 		return nil

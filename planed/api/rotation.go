@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// The duration of a drill is limited, because the plane accepts two gate tokens
-// while the drill runs.
+// A drill is a practice rotation of the gate token. Its duration is limited, because the plane accepts two
+// tokens while it runs.
 const (
 	drillFor  = 10 * time.Minute
 	drillMost = 24 * time.Hour
@@ -73,7 +73,7 @@ func (a *API) steer(c *call) error {
 	if err := c.decodeStrict(&req); err != nil {
 		return err
 	}
-	if err := a.refresh(c); err != nil { // another replica may have just read a new root
+	if err := a.refresh(c); err != nil { // another replica may have just loaded a new root CA
 		return err
 	}
 	wish, err := a.wish(c, e.Kind, req)
@@ -97,7 +97,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		return nil, err
 	}
 	skipped := int64(0)
-	if signing != nil { // a higher version may have been reported since the person signed
+	if signing != nil { // a machine may have reported a higher version since the statement was signed
 		high, err := a.reported(c.ctx(), kind)
 		if err != nil {
 			return nil, err
@@ -160,7 +160,7 @@ func (a *API) leaves(ctx context.Context, who string) error {
 	return notFound(err, who)
 }
 
-// rotationView returns the state of a rotation in the form that people see.
+// rotationView converts the state of a rotation into an API response.
 func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.State) (wire.MaterialRotation, error) {
 	now := a.Now()
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
@@ -233,8 +233,8 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	return doc, nil
 }
 
-// stragglers lists the machines that hold up the "narrow" step. Machines that were excluded with --leave are
-// listed too, and marked as such.
+// stragglers lists the machines that still use the old version and so keep the rotation from finishing.
+// Machines that were excluded with --leave are listed too, and marked as such.
 func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rotation.State, recent time.Time) error {
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {
@@ -259,8 +259,7 @@ func (a *API) straggler(kind string, r *machine.Row, left bool) wire.RotationStr
 		Uses: uses.Count, LastUsed: wire.TimeOf(uses.Last), Left: left}
 }
 
-// missed lists the machines and paths that did not change to the new version in a
-// drill.
+// missed lists the machines and API paths that kept using the old gate token during a drill.
 func (a *API) missed(ctx context.Context, doc *wire.MaterialRotation, names []string) error {
 	for _, who := range names {
 		if strings.HasPrefix(who, "/") {

@@ -11,7 +11,7 @@ type Who int
 
 const (
 	Public    Who = iota // anybody; the answer reveals nothing about the fleet
-	Machine              // a machine with a gate token; the store verifies the credential as it makes the change
+	Machine // a machine with a gate token; its credential is verified later, by the store
 	Enrolling            // a machine with a gate token, but without a credential
 	Sleeper              // a machine, with or without a gate token, so that it can reconnect after missing a rotation
 	Person               // a login session
@@ -36,8 +36,8 @@ type Route struct {
 	handle  func(*API, *call) error
 }
 
-// Maximum sizes of request bodies, in bytes. TestLargestRequestsFit computes the size of the
-// largest login and of the largest request for approval.
+// Maximum sizes of request bodies, in bytes. TestLargestRequestsFit checks that the largest possible login and
+// approval requests fit.
 const (
 	tinyBody   = 1 << 10 // for requests that need no body; some clients send an empty document
 	enrollBody = 4 << 10
@@ -122,8 +122,7 @@ var Routes = []Route{
 // Handler serves all routes and the web pages.
 func (a *API) Handler() http.Handler { return a.handler(func(*Route) bool { return true }, a.Pages) }
 
-// MachineHandler serves the routes for machines. It is for the listener that
-// requires a certificate.
+// MachineHandler serves the routes for machines. The mutual TLS listener uses it.
 func (a *API) MachineHandler() http.Handler {
 	return a.handler(func(rt *Route) bool { return rt.Who == Machine || rt.Who == Sleeper || rt.Path == wire.PathHealthz }, nil)
 }
@@ -159,8 +158,7 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		if len(r.TransferEncoding) > 0 {
 			w.Header()["Connection"] = closeHeader
 		}
-		// Nearly every request is a check, so answer it without searching the
-		// routes.
+		// Fast path: nearly all requests are machine checks, so handle them without a route lookup.
 		if r.Method == http.MethodPost && r.URL.Path == wire.PathCheck {
 			check.ServeHTTP(w, r)
 			return

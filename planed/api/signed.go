@@ -51,7 +51,7 @@ func (a *API) isOwnURL(at string) bool {
 	})
 }
 
-// now returns the version of signed material that machines should hold, or nil.
+// now returns the current state of the signed material of the given kind (URL or trust roots), or nil.
 func (a *API) now(kind string) *signed.Now {
 	switch {
 	case kind == wire.MaterialURL && a.Place != nil:
@@ -69,9 +69,8 @@ func (a *API) rightPlace(c *call) bool {
 	return !refused
 }
 
-// signing reads the signed statement in a request to rotate. It refuses statements
-// that machines would not accept, so that the person sees a mistake at once.
-// Machines do not rely on this: they check every statement themselves.
+// signing parses and validates the signed statement in a rotation request. This validation only gives the user
+// early feedback. Security does not depend on it, because machines verify every statement themselves.
 func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation.Signing, error) {
 	given := rotation.Signed{Statement: req.Statement, Signature: req.Signature}
 	if kind == wire.MaterialGate || req.Action == wire.RotationLeave {
@@ -97,7 +96,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, bad("%s", err)
 	}
 	if req.Action == wire.RotationStart {
-		// If a rotation is already running, the request only joins it, so skip validating the new value.
+		// A request for a rotation that is already running sets no new value, so skip the validation.
 		s, err := a.Store.RotationState(c.ctx(), kind)
 		if err != nil {
 			return nil, err
@@ -168,7 +167,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)
 		if doc.FromValue == "" && s.Running() {
-			doc.FromValue = doc.Value // the old value has no statement, but stays in use until the rotation ends
+			doc.FromValue = doc.Value // the old value was never signed, but stays in use until the rotation ends
 		}
 	}
 }

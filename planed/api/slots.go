@@ -13,7 +13,7 @@ import (
 // read the answer, and lists can be long. Without this limit, somebody with a single token could reach
 // MaxConcurrent by reading many lists slowly. The plane would then refuse the requests of all other people.
 //
-// Further requests wait. While they wait, they do not count towards MaxConcurrent.
+// Requests over the limit are queued. Queued requests do not count towards MaxConcurrent.
 type slots struct {
 	mu sync.Mutex
 	of map[string]*queue
@@ -35,9 +35,9 @@ type share struct {
 	most    int
 }
 
-// shares returns the limits for a session or token. One person can use a sixteenth of MaxConcurrent.
-// A thief with one session or one key can use only a part of that, so the person can still end that
-// session or remove that key.
+// shares returns the concurrency limits that apply to a session or token. Each person may use a sixteenth of
+// MaxConcurrent. The limits per session and per key are lower, so a thief who has stolen either cannot block
+// the requests that would revoke it.
 func (a *API) shares(with secret.Digest, who store.Principal) []share {
 	var all []share
 	part := 64

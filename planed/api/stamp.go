@@ -13,7 +13,7 @@ type stamp struct {
 	second string   // RFC 3339, up to and including the decimal point
 
 	interval time.Duration
-	common   []byte // the result of commonAnswer for this interval
+	common   []byte // cached result of commonAnswer for the check interval above
 }
 
 func (a *API) stampOf(now time.Time) *stamp {

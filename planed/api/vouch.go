@@ -10,8 +10,9 @@ import (
 	"fleet.example/fleet/planed/vouch"
 )
 
-// vouched identifies the caller of a request that changes rights, and verifies the signature header. If that
-// header is missing, the store decides whether the login is recent enough. See package vouch.
+// vouched identifies the caller of a request that changes access rights, and verifies the request's signature.
+// If the request is unsigned, the store decides whether the caller logged in recently enough. See package
+// vouch.
 func (a *API) vouched(c *call) (machine.By, error) {
 	by := c.by()
 	by.Proof.NeedsTouch = a.RequireTouch
@@ -39,7 +40,7 @@ func (a *API) vouched(c *call) (machine.By, error) {
 	return by, nil
 }
 
-// useless reports whether err rejects only this signature, so that signing again might succeed.
+// useless reports whether err is a problem with this particular signature, so that a new one might succeed.
 func useless(err error) bool {
 	return errors.Is(err, login.ErrNonce) || errors.Is(err, login.ErrKey) || errors.Is(err, login.ErrSignature) ||
 		errors.Is(err, login.ErrNoTouch) || errors.Is(err, errOthersKey)
@@ -62,8 +63,8 @@ func (a *API) owned(c *call, s login.Signed) error {
 	return a.useNonce(c, s)
 }
 
-// touched returns the caller for an admission or approval. If RequireTouch is set, the person must also touch a
-// security key, so a stolen login session is not enough to admit a machine.
+// touched identifies the person who is admitting or approving a machine. If RequireTouch is set, the person
+// must also touch a security key, so a stolen login session is not enough to admit a machine.
 func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error) {
 	by := c.by()
 	if !a.RequireTouch {

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Event is one change, before it becomes an entry.
+// Event describes a change to be recorded in the audit log.
 type Event struct {
 	At      time.Time
 	Actor   string
@@ -26,7 +26,7 @@ type Event struct {
 // Genesis is the head of an empty chain.
 var Genesis = wire.AuditHead{Hash: wire.AuditGenesis}
 
-// Link turns the event into the entry that follows head.
+// Link builds the audit entry for e, chained to the entry that "head" identifies.
 func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 	entry := wire.AuditEntry{
 		Seq: head.Seq + 1,

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// maxLine limits a line in a copy of the audit log, in bytes.
+// maxLine is the maximum line length in an exported audit log, in bytes.
 const maxLine = 1 << 20
 
 // Read reads a copy of the audit log: one JSON entry per line, as written by the sink, "planed audit
@@ -39,13 +39,13 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 	return lines.Err()
 }
 
-// Copied describes the part of a copy that ReadCopy has verified.
+// Copied is the range of audit entries that ReadCopy has verified.
 type Copied struct {
 	First uint64         // number of the first entry; 0 if there is none
 	Last  wire.AuditHead // the last entry; its Seq is 0 if there is none
 }
 
-// errEnough makes Read stop before the end of a copy.
+// errEnough is returned by a callback to stop Read early.
 var errEnough = errors.New("enough")
 
 // ReadCopy verifies the hash chain in a copy of the audit log. It stops at the first entry for which

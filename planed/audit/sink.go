@@ -76,14 +76,13 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 	}}, nil
 }
 
-// Last is the last entry that the file had when it was opened. Its Seq is 0 if
-// there was none.
+// Last returns the entry that ended the file when the sink was opened. Its Seq is 0 if the file was empty.
 func (s *Sink) Last() wire.AuditHead { return s.last }
 
 // Copied is the number of the last entry that the sink has copied.
 func (s *Sink) Copied() uint64 { return s.copied.Load() }
 
-// Close closes a sink whose Run was not called.
+// Close closes the sink. It is needed only if Run was never called.
 func (s *Sink) Close() error { return s.close() }
 
 // lastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
@@ -93,7 +92,7 @@ func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
 	for {
 		line, err := r.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			if bytes.ContainsRune(line, '\r') { // not a torn write: with CR line ends, this "line" can be the whole log
+			if bytes.ContainsRune(line, '\r') { // do not truncate: with CR line endings, this "line" may be the whole log
 				return last, 0, errors.New("its lines end with CR instead of LF")
 			}
 			break

@@ -1,6 +1,6 @@
-// Package ca is the certificate authority of the plane. Its root is kept offline
-// and signs the intermediate. The intermediate issues a server certificate at every start, and the
-// plane renews that certificate in memory long before it expires.
+// Package ca is the certificate authority of the plane. The root CA's key is kept offline and signs the
+// intermediate CA. The intermediate issues a server certificate at every start, and the plane renews that
+// certificate in memory long before it expires.
 //
 // Keys are ECDSA P-256, which every TLS 1.3 client supports. Certificates are
 // backdated by days, because a machine whose clock is a day off must still reach
@@ -23,7 +23,7 @@
 // Server.Cross. A client that trusts either root can therefore verify every certificate that the
 // intermediate issues.
 //
-// The package must not know HTTP, stores or what machines do.
+// The package must not depend on HTTP, the store or machine logic.
 package ca
 
 import (
@@ -126,7 +126,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	}, nil, key.Public(), key)
 }
 
-// NewIntermediate creates an intermediate under a root.
+// NewIntermediate creates an intermediate CA certificate, signed by the given root.
 func NewIntermediate(root *x509.Certificate, rootKey, key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber:          serial(),
@@ -165,17 +165,16 @@ func issue(tmpl, parent *x509.Certificate, pub crypto.PublicKey, signer crypto.S
 	return x509.ParseCertificate(der)
 }
 
-// Server issues certificates with the intermediate, and renews the server's own
-// certificate.
+// Server uses the intermediate CA to issue machine certificates and to renew the plane's TLS certificate.
 type Server struct {
 	Root         *x509.Certificate
 	Intermediate *x509.Certificate
-	Key          crypto.Signer // key of the intermediate
+	Key          crypto.Signer // the intermediate CA's private key
 	URL          string
 	More         []string // additional URLs that the server certificate must cover
 	Now          func() time.Time
-	// Roots are trusted for machine certificates in addition to Root. Retired roots
-	// are not trusted, even if they are also in Root or Roots.
+	// Roots lists additional root CAs that are trusted to verify machine certificates. A root listed in Retired
+	// is never trusted, even if it also appears in Root or Roots.
 	Roots, Retired []*x509.Certificate
 	// Cross holds the certificates with which other roots have cross-signed the intermediate. A client
 	// that trusts one of those roots can verify everything that the intermediate issues.

@@ -30,8 +30,8 @@ const maxCSR = 4 << 10
 // ID.
 const machinePath = "/machine/"
 
-// TrustDomain derives a SPIFFE trust domain from the URL of a plane. It is the host name.
-// Characters that SPIFFE does not allow are replaced.
+// TrustDomain returns the plane's SPIFFE trust domain: the host name from its URL, with any characters that
+// SPIFFE forbids replaced.
 func TrustDomain(plane string) string {
 	u, err := url.Parse(plane)
 	if err != nil || u.Hostname() == "" {
@@ -90,9 +90,9 @@ func ParseRequest(text string) (Request, error) {
 	return Request{pub, sha256.Sum256(r.RawSubjectPublicKeyInfo)}, nil
 }
 
-// Machine issues a certificate for a machine. The certificate expires at the given
-// time, or with the intermediate if that expires earlier. chain is PEM and ends
-// with the certificates of the intermediate.
+// Machine issues a certificate for a machine. The certificate expires at the given time, or with the
+// intermediate if that expires earlier. The returned PEM chain holds the machine's certificate, followed by the
+// intermediate and its cross-signed copies.
 func (s *Server) Machine(r Request, machine string, now, until time.Time) (chain string, leaf *x509.Certificate, err error) {
 	tmpl := s.template(machine, now.Add(-machineBackdate), until, x509.ExtKeyUsageClientAuth)
 	tmpl.URIs = []*url.URL{MachineURI(s.TrustDomain, machine)}
@@ -113,7 +113,8 @@ var errNoMachine = errors.New("the certificate does not belong to a machine")
 // Identify reads the machine ID from a certificate whose chain was verified for
 // client authentication. It refuses every certificate that Server.Machine would not have issued.
 func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, err error) {
-	// With a server certificate, a machine could impersonate the plane.
+	// Allow only clientAuth. A certificate that also allows serverAuth would let a machine impersonate the
+	// plane.
 	if !slices.Equal(c.ExtKeyUsage, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) || len(c.UnknownExtKeyUsage) > 0 || c.IsCA {
 		return "", errNoMachine
 	}
@@ -157,12 +158,11 @@ func (s *Server) Pool() *x509.CertPool {
 	return p
 }
 
-// bundleRefresh is how often federated systems should fetch the bundle.
+// bundleRefresh is how often other SPIFFE trust domains should fetch the plane's trust bundle.
 const bundleRefresh = time.Hour
 
-// Bundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE
-// Trust Domain and Bundle, section 4). It is a JWK set in which each key has its
-// root in x5c.
+// Bundle returns the trust bundle in the format of SPIFFE bundle endpoints (SPIFFE Trust Domain and Bundle,
+// section 4). It is a JWK set with one key per root CA. The key's "x5c" field holds the root certificate.
 func (s *Server) Bundle() ([]byte, error) {
 	type jwk struct {
 		Use string   `json:"use"`
@@ -180,9 +180,9 @@ func (s *Server) Bundle() ([]byte, error) {
 	for _, c := range s.Trusted() {
 		pub, ok := c.PublicKey.(*ecdsa.PublicKey)
 		if !ok {
-			return nil, errors.New("cannot create the trust bundle: the key of a root is not ECDSA")
+			return nil, errors.New("cannot create the trust bundle: a root CA's key is not ECDSA")
 		}
-		point, err := pub.Bytes() // the byte 4 and the coordinates X and Y
+		point, err := pub.Bytes() // uncompressed point: 0x04, X, Y
 		if err != nil {
 			return nil, fmt.Errorf("cannot create the trust bundle: %w", err)
 		}

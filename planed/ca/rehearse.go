@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Try issues a server certificate and a machine certificate in memory. It verifies
-// both, trusting only the given roots.
+// Try tests the CA. It issues a throwaway server certificate and machine certificate, and verifies both against
+// the given roots.
 func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	pool := x509.NewCertPool()
 	for _, r := range roots {

@@ -115,8 +115,8 @@ func pruneAudit(ctx context.Context, c *command.Call) error {
 	})
 }
 
-// parseBefore parses the value of --before. want() selects the entries to remove. seq is 0 if the value is a
-// time.
+// parseBefore parses --before, which is an entry number or a time. It returns the number (0 for a time) and a
+// predicate that selects the audit entries to remove.
 func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err error) {
 	if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
 		return seq, func(e wire.AuditEntry) bool { return e.Seq < seq }, nil

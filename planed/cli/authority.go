@@ -21,8 +21,7 @@ const (
 	schemaRenewal   = "fleet.plane-ca-renewal/v1"
 )
 
-// authorityDoc is the document fleet.plane-ca/v1, with the certificates of the
-// plane's authority.
+// authorityDoc is the JSON document fleet.plane-ca/v1. It lists the plane's CA certificates.
 type authorityDoc struct {
 	Schema       string         `json:"schema"`
 	TrustDomain  string         `json:"trust_domain"`
@@ -37,9 +36,8 @@ type certificateDoc struct {
 	Pin       string    `json:"pin"`
 	NotBefore wire.Time `json:"not_before"`
 	NotAfter  wire.Time `json:"not_after"`
-	// RenewBy is when a replacement should be in use. For a root, this is two years
-	// before it expires, because every machine and person needs the new root by
-	// then.
+	// RenewBy is the recommended deadline for replacing the certificate. For a root, it is two years before
+	// expiry, which leaves time to distribute the new root to all machines and people.
 	RenewBy wire.Time `json:"renew_by"`
 }
 

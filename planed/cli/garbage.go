@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// gcPercent returns by how many percent the heap may grow between two collections. A large heap consists
-// mostly of machines, which contain no pointers. Collecting it often is therefore cheap.
+// gcPercent returns the GOGC value for a live heap of the given size. A large heap consists mostly of machine
+// records, which contain no pointers, so frequent garbage collection is cheap.
 func gcPercent(live uint64) int {
 	const garbage = 160 << 20 // in bytes
 	return int(min(80, max(25, 100*garbage/max(1, live))))
 }
 
-// limitGarbage adjusts the collector to the size of the heap until ctx ends.
+// limitGarbage periodically tunes GOGC to the heap size until ctx is done.
 func limitGarbage(ctx context.Context) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for set := 0; ; {

@@ -1,4 +1,4 @@
-// Package cli is the command line of planed. The running plane is in planed/server.
+// Package cli is the command line of planed. The server itself is implemented in planed/server.
 package cli
 
 import (
@@ -91,7 +91,7 @@ func dataFlag() cli.Flag {
 	return &cli.StringFlag{Name: "data", Usage: "the plane's data directory `DIR`"}
 }
 
-// dataDir returns the absolute path in --data. The flag is required.
+// dataDir returns the value of the required --data flag as an absolute path.
 func dataDir(c *command.Call) (string, error) {
 	dir := c.String("data")
 	if dir == "" {
@@ -100,7 +100,7 @@ func dataDir(c *command.Call) (string, error) {
 	return filepath.Abs(dir)
 }
 
-// openDir opens the data directory in --data. This also works while the plane is running.
+// openDir opens the data directory given by --data. This also works while the plane is running.
 func openDir(c *command.Call) (string, datadir.Plane, error) {
 	dir, err := dataDir(c)
 	if err != nil {

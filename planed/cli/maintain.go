@@ -26,8 +26,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// maintain calls f with the running plane, or with the store itself if no plane is
-// running.
+// maintain runs the maintenance task f. If planed is running, f works through its admin socket. Otherwise, f
+// works directly on the store.
 func maintain(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maintenance) error) error {
 	dir, p, err := openDir(c)
 	if err != nil {
@@ -63,7 +63,7 @@ func statusCommand() *command.Command {
 			}
 			if client == nil {
 				return fault.New(fault.Unreachable, "not_running", "the plane %s is not running", p.URL).
-					WithHint("start it with planed serve --data %s\na plane that waits for its store or for planed migrate has no status yet; see its log", command.Quote(dir))
+					WithHint("start it with planed serve --data %s\nif it is already started, check its log: it may be waiting for its store or for planed migrate", command.Quote(dir))
 			}
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
@@ -214,8 +214,8 @@ func backup(ctx context.Context, file string, m admin.Maintenance) error {
 }
 
 // createFile creates a file with mode 0600, and never replaces an existing one. write() fills and verifies a
-// temporary file, which then gets the final name. `does` describes the task in error messages, for example
-// "write the backup".
+// temporary file, which then gets the final name. The "does" argument describes the task in error messages, for
+// example "write the backup".
 func createFile(path, does string, write func(f *os.File) error) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot %s: %s already exists and is never overwritten", does, path)
@@ -323,9 +323,9 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	}
 	switch r.Database {
 	case restore.DatabaseRetired:
-		line("database", "PostgreSQL keeps its data, but no replica serves it again")
+		line("database", "the old data stays in PostgreSQL, but replicas will no longer use it")
 	case restore.DatabaseUnusable:
-		line("database", "cannot use it; if it returns, drop it before a replica starts")
+		line("database", "unavailable; if it comes back, drop it before you start a replica")
 	}
 	if r.Database != "" {
 		line("next", "the store is a file now; for replicas, move it to a new database with planed migrate --from")

@@ -45,7 +45,7 @@ func unitHint(err error) string {
 	case below("/tmp", "/var/tmp") && missing:
 		return "move the file to the data directory, or " + add + "PrivateTmp=no"
 	case denied:
-		return "the account of the service needs access to " + file.Path + " and its directory"
+		return "the service account needs access to " + file.Path + " and its directory"
 	}
 	return ""
 }

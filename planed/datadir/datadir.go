@@ -5,8 +5,8 @@
 // Init first writes init.json, which records the options, and finishes by linking plane.json into place. Init
 // never touches a directory that has plane.json. If a directory has init.json but no plane.json, Init was
 // interrupted, and running it again with the same options resumes the work. The second run keeps the root key
-// and certificate, because somebody may have noted the pin, and recreates everything else. A lock prevents
-// concurrent runs.
+// and certificate, because somebody may already have recorded the root's pin. It recreates everything else. A
+// lock prevents concurrent runs.
 package datadir
 
 import (
@@ -69,7 +69,7 @@ type Plane struct {
 	Schema    string    `json:"schema"`
 	URL       string    `json:"url"`
 	CAPin     string    `json:"ca_pin"`
-	Owner     string    `json:"owner"` // the person whom recover-owner invites
+	Owner     string    `json:"owner"` // the name that planed recover-owner invites by default
 	CreatedAt wire.Time `json:"created_at"`
 	// TrustDomain is the trust domain in the SPIFFE IDs of machines. Old files lack this field, so Load derives
 	// it from the URL.
@@ -80,7 +80,7 @@ type Plane struct {
 
 const schemaPlaneFile = "fleet.plane-file/v1"
 
-// plan is the content of init.json. It says what Init is creating.
+// plan is the content of init.json. It records Init's options so that an interrupted run can resume.
 type plan struct {
 	URL     string `json:"url"`
 	Owner   string `json:"owner"`
@@ -92,7 +92,7 @@ type Options struct {
 	Dir     string
 	URL     string // in the form that wire.PlaneURL returns
 	Owner   string
-	RootKey string // "" means fileRootKey in Dir
+	RootKey string // path of the root key; the default is fileRootKey in Dir
 	Now     time.Time
 }
 
@@ -162,8 +162,8 @@ func lock(dir string) (func(), error) {
 	return func() { f.Close() }, nil
 }
 
-// begin refuses a directory that Init must not use. Otherwise it writes init.json,
-// unless an interrupted Init has already written it.
+// begin checks that the directory is safe to initialize, and records the options in init.json. If an
+// interrupted Init has already written that file, begin keeps it.
 func begin(o *Options) (plan, error) {
 	p := plan{URL: o.URL, Owner: o.Owner, RootKey: o.RootKey}
 	if p.RootKey == "" {
@@ -231,8 +231,8 @@ func indent(v any) []byte {
 	return append(b, '\n')
 }
 
-// makeRoot creates the root and its key, or reads those that an interrupted Init
-// created. It writes the key before the certificate.
+// makeRoot creates the root CA's key and then its certificate. If an interrupted Init has already written them,
+// makeRoot reuses them.
 func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	var key *ecdsa.PrivateKey
 	b, err := durable.ReadPrivate(keyFile, maxFile)
@@ -264,8 +264,8 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 	return cert, key, durable.WriteFile(filepath.Join(dir, FileRootCert), ca.EncodeCert(cert), 0o644)
 }
 
-// InviteOwner creates an invitation for an owner, writes it to the directory and voids the previous one. If
-// `alone` is true, it also locks out everybody who could log in as an owner until now (see store.Invitation).
+// InviteOwner creates an owner invitation, writes it to dir and revokes the previous one. If "alone" is true,
+// it also locks all other owners and removes this owner's existing keys (see store.Invitation).
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
@@ -315,7 +315,7 @@ func Update(dir string, change func(*Plane)) (Plane, error) {
 	return p, nil
 }
 
-// Open is Load for commands that need an existing plane. Its errors have hints.
+// Open is like Load, but adds a hint to the error if dir is not an initialized data directory.
 func Open(dir string) (Plane, error) {
 	p, err := Load(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -336,9 +336,8 @@ func (e *KeyError) Error() string {
 }
 func (e *KeyError) Unwrap() error { return e.Err }
 
-// Authority reads the certificate authority of the plane. If the error is a *KeyError,
-// Authority also returns the authority, but without its key. This is enough to replace
-// the intermediate.
+// Authority loads the plane's certificate authority. If only the intermediate's private key cannot be opened,
+// it returns both a *KeyError and a Server without a key, so that the caller can still renew the intermediate.
 func Authority(dir string, p Plane) (*ca.Server, error) {
 	root, err := readCert(dir, FileRootCert)
 	if err != nil {

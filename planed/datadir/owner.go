@@ -11,8 +11,8 @@ import (
 )
 
 // KeepOwner ensures that files created by the root user belong to the data directory's owner, because planed
-// runs as that account and must read them. Call KeepOwner before a command and after() when the command is
-// done. Files that belonged to root before the command are left alone.
+// runs as that account and must read them. Call KeepOwner before running a command, and call the returned
+// function afterwards. Files that belonged to root before the command are left alone.
 func KeepOwner(dir string) (after func() error) {
 	nothing := func() error { return nil }
 	st, err := os.Stat(dir)

@@ -29,7 +29,8 @@ type postgresFile struct {
 	DSNFile string `json:"dsn_file"`
 }
 
-// Origin identifies the plane in its database. Unlike the URL and the root certificate, it never changes.
+// Origin returns a stable ID that ties a database to this plane. It uses the plane's creation time, because the
+// URL and the root certificate can change.
 func (p Plane) Origin() string { return p.CreatedAt.String() }
 
 // DSNFile returns the path of the file with the plane's connection string, or "" if the store is in plane.db.
@@ -76,7 +77,7 @@ func UsePostgres(dir, dsnFile string) error {
 			return fault.New(fault.Refused, wire.CodeConflict, "the store of this plane is in %s, not in PostgreSQL", path).
 				WithHint("remove --postgres-dsn-file, or move the store with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
 		}
-	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // a wrong file must not replace one that works
+	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // test the new file before it replaces a working one
 		s, err := openPostgres(dir, dsnFile, true)
 		if err != nil {
 			return err
@@ -109,7 +110,7 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
 }
 
-// Connect prepares the connections to a database for the plane in dir.
+// Connect returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.
 func Connect(dir, dsnFile string) (*postgres.Database, error) {
 	p, err := Open(dir)
 	if err != nil {
@@ -122,12 +123,12 @@ func Connect(dir, dsnFile string) (*postgres.Database, error) {
 	return postgres.Connect(dsn, p.Origin())
 }
 
-// fileMoveLock is locked while planed migrate runs. A paused plane waits for this lock, so it also notices a
-// planed migrate that was killed.
+// fileMoveLock is the lock file that planed migrate holds while it runs. The plane pauses until the lock is
+// free, so it resumes even if planed migrate is killed.
 const fileMoveLock = "migrate.lock"
 
-// LockMove takes the lock of planed migrate. It waits up to a minute, because a paused plane holds the lock
-// while it restarts.
+// LockMove locks fileMoveLock for a migration. It waits up to a minute, because the plane itself holds the lock
+// while it restarts after an earlier migration.
 func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, fileMoveLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

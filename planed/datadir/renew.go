@@ -20,7 +20,7 @@ import (
 // staged is the temporary file that holds a new intermediate certificate until its key is in place.
 const staged = fileIntermediate + ".new"
 
-// RootKey opens the root's private key. An empty name means the file that Init wrote.
+// RootKey opens the root CA's private key. If name is empty, it uses the default key file in dir.
 func RootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	if name == "" {
 		name = filepath.Join(dir, fileRootKey)
@@ -32,7 +32,7 @@ func RootKey(ctx context.Context, dir, name string) (crypto.Signer, error) {
 	return k, nil
 }
 
-// Renewal is a new intermediate that is not in use yet.
+// Renewal is a new intermediate CA that has not been installed yet.
 type Renewal struct {
 	Certificate *x509.Certificate
 	Key         crypto.Signer
@@ -40,7 +40,8 @@ type Renewal struct {
 }
 
 // NewIntermediate creates an intermediate certificate in memory, signed by the root. If uri is empty, it
-// generates a key. Otherwise uri names a key in a hardware token, and `create` allows that key to be created.
+// generates a key. Otherwise uri names a key in a hardware token, which is created if it is missing and
+// "create" is true.
 func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*Renewal, error) {
 	pub, ok := rootKey.Public().(*ecdsa.PublicKey)
 	if !ok || !pub.Equal(root.PublicKey) {
@@ -85,9 +86,8 @@ func (r *Renewal) Use(dir string) error {
 	return durable.Rename(filepath.Join(dir, staged), filepath.Join(dir, fileIntermediate))
 }
 
-// finish completes a renewal that was interrupted after the key was written. It
-// returns nil if there is nothing to complete. This is the case if no certificate
-// is staged, or if the staged one does not belong to the key and the root.
+// finish completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
+// returns nil if no certificate is staged, or if the staged one does not match the given key and root.
 func finish(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	b, err := os.ReadFile(filepath.Join(dir, staged))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -15,11 +15,10 @@ import (
 	"fleet.example/fleet/planed/ca"
 )
 
-// These files are used to replace the root. NewRoot stores the next root beside the current one,
-// together with the intermediate as cross-signed by the next root. The switch is a single rename, which
-// makes plane.json pin the next root. The two files are then moved to their final names. If a crash
-// interrupts these renames, the next UseNextRoot repeats them. Until then, Authority finds the right
-// files by the pin.
+// These files exist during a root CA rotation. NewRoot writes the next root certificate and a cross-signed copy
+// of the intermediate. UseNextRoot commits the switch by atomically updating the pin in plane.json, and then
+// renames both files to their final names. If a crash interrupts the renames, the next call repeats them. In
+// the meantime, Authority uses the pin to pick the right files.
 const (
 	nextRoot           = "root.next.pem"
 	nextIntermediate   = "intermediate.next.pem"
@@ -50,8 +49,8 @@ func certIfAny(dir, name string) (*x509.Certificate, error) {
 // NextRoot returns the root that is ready to replace the one in use, or nil.
 func NextRoot(dir string) (*x509.Certificate, error) { return certIfAny(dir, nextRoot) }
 
-// coming returns the next root, and the intermediate's cross-certificates from the next and former
-// roots.
+// coming reads the certificates of a root rotation, if any: the next root, and the copies of the intermediate
+// that are cross-signed by the next or the former root.
 func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err error) {
 	if next, err = NextRoot(dir); err != nil {
 		return nil, nil, err
@@ -68,8 +67,8 @@ func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err 
 	return next, cross, nil
 }
 
-// NewRoot creates a root next to the one in use. It writes the key to keyFile with
-// mode 0600, and never overwrites an existing file.
+// NewRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
+// 0600, and never overwrites an existing file.
 func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	p, err := Open(dir)
 	if err != nil {

@@ -32,9 +32,8 @@
 //   - An attacker can also share the network of a machine. The machine polls every PollEvery. Its
 //     request is removed only if thousands of other requests arrive from that network between two of
 //     its polls. The attacker therefore needs about 750 requests per second.
-//   - A request that a person has looked at stays until it is decided or expires, so it cannot
-//     disappear while the person approves it. A person can only look at a request if they have its
-//     code, so an attacker cannot keep many requests in this way.
+//   - A request that a person has viewed is never evicted, so it cannot disappear during approval. Viewing a
+//     request requires its code, so an attacker cannot protect many requests in this way.
 //
 // The table is the only thing that strangers can fill. A store limits how often it writes the table, and
 // no request waits for the disk.
@@ -45,7 +44,7 @@
 // the table. All these codes are therefore handled like an unknown code, and the
 // answer does not reveal the difference.
 //
-// The package must not know HTTP or stores.
+// The package must not depend on HTTP or stores.
 package enroll
 
 import (
@@ -57,7 +56,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Limits for the table and for guessing.
+// Limits on pending enrollment requests and on wrong approval codes.
 const (
 	Life       = 10 * time.Minute
 	MaxPending = 4096
@@ -91,7 +90,7 @@ func Digest(typed string) (d secret.Digest, normal string, ok bool) {
 	return secret.Of(normal).Digest(), normal, true
 }
 
-// Request is a machine that waits for approval.
+// Request is a machine's pending request to join the fleet.
 type Request struct {
 	Installation secret.Digest
 	Credential   secret.Digest
@@ -108,7 +107,7 @@ type Request struct {
 // Network is a keyed digest of a network prefix. Zero means unknown.
 type Network [16]byte
 
-// Waits reports whether the request is still valid.
+// Waits reports whether the request has not expired yet.
 func (r *Request) Waits(now time.Time) bool { return now.Before(r.ExpiresAt) }
 
 // Report sanitizes a machine's description of itself for storage and display. It limits the length and

@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Waiting is a request in a Table.
+// Waiting is a pending enrollment request, together with the state that a Table tracks for it.
 type Waiting struct {
 	Request
 	Code    secret.Digest
 	Heard   time.Time // time of the last poll, or of the request if there was no poll yet
-	Looked  bool      // a person has looked at it
-	Decided bool      // a person has decided, and the store is writing the decision
+	Looked  bool // a person has viewed the request, so it must not be evicted
+	Decided bool // the request was approved or denied, and the store is saving that decision
 }
 
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each
@@ -25,9 +25,8 @@ type Table struct {
 	polls, codes, installations map[secret.Digest]*Waiting // all requests, keyed by the digest of the poll secret, code or installation ID
 }
 
-// Add adds a request. The request replaces previous ones with the same installation or poll secret.
-// If the table is full, Add removes other requests. It returns false if it cannot remove any,
-// because people have looked at all of them.
+// Add inserts a request, replacing any with the same installation ID or poll secret. If the table is full, Add
+// evicts other requests. It returns false if all of them are protected from eviction (see Waiting.Looked).
 func (t *Table) Add(w *Waiting) bool {
 	if t.polls == nil {
 		*t = Table{map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}}

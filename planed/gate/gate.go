@@ -2,18 +2,16 @@
 // requires it on the machine endpoints. It proves that a caller belongs to the
 // fleet, but not which machine it is.
 //
-// The token is in files on the host of the plane. Each file has one line with a
-// version and a value. The plane can always accept two values, so that machines do
-// not have to change at the same moment in a rotation. The state of the rotation
-// decides which versions are accepted. This package accepts a version if the state
-// accepts it and a file contains it. An unreadable, empty or malformed file is an
-// error, both at the start and at a reload, and an unset value matches nothing
+// The token is in files on the host of the plane. Each file has one line with a version and a value. The plane
+// can always accept two values, so that machines do not have to change at the same moment in a rotation. A
+// version is accepted only if the rotation state allows it and one of the files contains it. An unreadable,
+// empty or malformed file is an error, both at the start and at a reload, and an unset value matches nothing
 // (R24, R26).
 //
 // Gate.Judge takes no lock and always compares both digests. Its duration therefore reveals neither
 // whether a value was nearly correct nor which of the two matched.
 //
-// The package must not know HTTP or stores.
+// The package must not depend on HTTP or stores.
 package gate
 
 import (
@@ -57,7 +55,7 @@ func (t *token) line() []byte {
 	return []byte(wire.CredentialGate{Version: t.version, Value: t.value.Reveal()}.Line())
 }
 
-// SchemaFile names the File document.
+// SchemaFile is the JSON schema name of File.
 const SchemaFile = "fleet.gate-file/v1"
 
 // File is the document fleet.gate-file/v1. It says where a token was written, but omits the token's
@@ -105,7 +103,7 @@ type Files struct {
 
 // Use describes the gate token that a request presented.
 type Use struct {
-	Version  int64 // 0: the plane has no gate token
+	Version  int64 // 0 if the plane requires no gate token
 	Retiring bool  // the plane will soon refuse this version
 }
 
@@ -127,8 +125,7 @@ type Gate struct {
 	held Files
 
 	now atomic.Pointer[accepted]
-	// Refused counts the refused requests. The count helps to explain why machines
-	// are absent.
+	// Refused counts requests with a missing or wrong token. It helps to diagnose machines that appear absent.
 	Refused Refusals
 }
 
@@ -164,7 +161,7 @@ func (g *Gate) Read() (Files, error) {
 	return f, nil
 }
 
-// Holdings returns the versions in the files.
+// Holdings returns the version and digest of the token in each file.
 func (f Files) Holdings() (primary rotation.Holding, secondary *rotation.Holding) {
 	if f.secondary != nil {
 		h := f.secondary.holding()
@@ -196,8 +193,8 @@ func (g *Gate) token(version int64) *token {
 	return nil
 }
 
-// Apply makes the gate accept every version that is in the files and that the state accepts. It
-// returns these versions.
+// Apply updates the set of accepted tokens and returns their versions. A token is accepted if it is in a token
+// file and the rotation state s allows its version.
 func (g *Gate) Apply(s rotation.State) (versions []int64) {
 	a := &accepted{retiring: s.Retiring(), target: s.Target()}
 	for _, t := range g.tokens() {
@@ -215,7 +212,7 @@ func (g *Gate) Apply(s rotation.State) (versions []int64) {
 	return versions
 }
 
-// Judge returns the version of a presented value. ok is false if the value is not
+// Judge checks the gate token that a caller presented. It returns the token's version and whether it is
 // accepted.
 func (g *Gate) Judge(presented string) (Use, bool) {
 	a := g.now.Load()
@@ -232,15 +229,14 @@ func (g *Gate) Judge(presented string) (Use, bool) {
 	return Use{v, v == a.retiring}, true
 }
 
-// Want returns the version that a machine should fetch. ok is false if the machine
-// already has that version, or if the files do not contain it.
+// Want returns the token version that a machine should fetch, given the version that it has. ok is false if the
+// machine is up to date, or if the target version is missing from the token files.
 func (g *Gate) Want(has int64) (version int64, ok bool) {
 	a := g.now.Load()
 	return a.target, a.value != nil && a.target != has
 }
 
-// Value returns the token that machines should use. ok is false if the files do not
-// contain it.
+// Value returns the token that machines should use. ok is false if that token is missing from the token files.
 func (g *Gate) Value() (v wire.CredentialGate, ok bool) {
 	a := g.now.Load()
 	if a.value == nil {
@@ -296,17 +292,16 @@ type Material struct {
 
 var _ rotation.Material = Material{}
 
-// Prove presents the value of a retired version and returns an error unless the
-// plane refuses it. If the files no longer contain the value, Prove cannot present
-// it. The plane then cannot accept it either, because it accepts only values in the
+// Prove verifies that the plane rejects a retired token by sending a test request with it. If the token has
+// already been erased from the token files, no test is needed, because the plane accepts only tokens from those
 // files.
 func (m Material) Prove(ctx context.Context, retired int64) error {
 	t := m.token(retired)
 	if t == nil {
 		return nil
 	}
-	// First make sure that the current value is accepted. Otherwise, a plane that
-	// refuses everything during an outage would count as proof.
+	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
+	// token would pass this test.
 	if good, ok := m.Value(); ok {
 		refused, err := m.Present(ctx, good.Value)
 		if err != nil {
@@ -364,8 +359,8 @@ func (g *Gate) Only(version int64) bool {
 	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.untidy
 }
 
-// explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The
-// remedy is part of the message, because a rotation reports only messages.
+// explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy
+// goes into the error text, because the rotation status cannot show a separate hint.
 func explainReadOnly(err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !errors.Is(file, syscall.EROFS) {

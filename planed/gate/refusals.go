@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Refusals counts the requests that the gate refused. After a long pause, the count
-// starts again. It is kept in memory only.
+// Refusals is an in-memory count of the requests that the gate refused. It resets after a period without
+// refusals.
 type Refusals struct {
 	count       atomic.Int64
 	first, last atomic.Int64 // times in nanoseconds since 1970

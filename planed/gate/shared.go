@@ -41,7 +41,7 @@ func (g Shared) exchange(ctx context.Context, s rotation.State, add ...*token) (
 				*values = append(*values, v)
 			}
 		}
-		// s can be outdated, but a version that is retired in s stays retired.
+		// It is safe to use s even if it is stale, because a retired version never becomes valid again.
 		*values = slices.DeleteFunc(*values, func(v wire.CredentialGate) bool {
 			unmade := s.Running() && s.Run.To == v.Version && s.Run.ToDigest.IsZero()
 			return v.Version <= s.High && !unmade && !kept(s, &token{v.Version, secret.Of(v.Value)})
@@ -75,7 +75,7 @@ func (f Files) same(other Files) bool {
 	return same(f.primary, other.primary) && same(f.secondary, other.secondary)
 }
 
-// ahead reports whether the files contain a version that the plane has never had.
+// ahead reports whether the token files contain a version newer than any that the rotation state has seen.
 func (f Files) ahead(s rotation.State) bool {
 	return f.primary.version > s.High || f.secondary != nil && f.secondary.version > s.High
 }
@@ -104,8 +104,8 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	}
 	use, held := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
-	// If this replica could not write its files, a difference does not prove that a person edited them. In that
-	// case, assume an edit only if the files contain just the newest token.
+	// If this replica failed to update its token files, they can differ from the rotation state without anybody
+	// having edited them. In that case, treat them as edited only if they contain nothing but the newest token.
 	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
 	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
 	switch current, ok := arrange(s, pool); {
@@ -138,8 +138,8 @@ func (g Shared) Make(version int64) (rotation.Holding, error) {
 	return made.holding(), err
 }
 
-// Follow implements rotation.Follower. A replica that cannot write its files still accepts the right
-// tokens. Erase then reports the problem.
+// Follow implements rotation.Follower. A replica that cannot write its files still accepts the right tokens.
+// The write error surfaces later, when Erase runs.
 func (g Shared) Follow(ctx context.Context, s rotation.State) error {
 	pool, err := g.exchange(ctx, s, g.tokens()...)
 	if err != nil {
@@ -153,7 +153,7 @@ func (g Shared) Follow(ctx context.Context, s rotation.State) error {
 		return nil
 	}
 	if found, err := g.Read(); err == nil && found.ahead(s) {
-		f.untidy = true // a person has written a new token, and has not sent SIGHUP yet
+		f.untidy = true // keep the files: an operator has put a new token there but not yet sent SIGHUP
 	} else if err := g.write(f); err != nil {
 		g.Log.Error("cannot write the gate token", "error", explainReadOnly(err).Error())
 		f.untidy = true

@@ -85,8 +85,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Kept is how many superseded digests a row remembers. They distinguish a
-// superseded secret from an unknown one.
+// Kept is how many digests of old secrets a row keeps, so that it can tell an outdated secret from an unknown
+// one.
 const Kept = 2
 
 // Row is the credential part of a machine's row.
@@ -100,7 +100,7 @@ type Row struct {
 	Keys       Keys
 }
 
-// Nobody is the placeholder row for an unknown machine ID. It accepts no secret.
+// Nobody is the placeholder row for an unknown machine ID. It rejects every secret.
 var Nobody Row
 
 // Standing is the result of judging a presented secret or key: whether the row accepts it, and
@@ -113,12 +113,12 @@ const (
 	Next    // the next generation; it is accepted, and its first use makes it the current one
 	Behind  // the secret or key was valid once, but a newer one replaced it
 	Revoked // the secret or key was valid until the machine was deleted
-	Barred  // the secret is correct, but the machine uses mutual TLS; answered like Unknown
+	Barred // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
 )
 
-// Judge returns the standing of a presented secret, given its digest. It changes
-// nothing. If the row uses mutual TLS, a correct secret is Barred. The exception is
-// the next generation of a machine that is moving back to bearer.
+// Judge classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
+// even a correct secret is Barred, unless it is the new secret that the machine staged to switch back to bearer
+// authentication.
 func (r *Row) Judge(presented secret.Digest) Standing {
 	s := r.judge(presented)
 	if !r.Keys.Mtls || s == Unknown || s == Revoked || s == Next && r.Keys.Toward == Bearer {
@@ -177,8 +177,7 @@ func (r *Row) promote() {
 	r.Proven = true
 }
 
-// Errors of Rotate. They can name the cause, because the caller has been
-// authenticated.
+// Errors returned by Rotate. It is safe for them to be specific, because only authenticated machines see them.
 var (
 	ErrGeneration = errors.New("the new generation must be the current generation plus one")
 	ErrReused     = errors.New("the digest belongs to an earlier generation")
@@ -213,14 +212,14 @@ const (
 	Made     Admission = iota // the machine is new and had no row
 	Replaced                  // the new credential replaced one that had never been accepted
 	Same                      // the row already has the digest of this credential; nothing changes
-	Living                    // the credential in the row has been accepted before; nothing changes (R23)
+	Living // the machine has already used its existing credential, which is kept (R23)
 )
 
 // Make returns the row of a new machine.
 func Make(digest secret.Digest) Row { return Row{Generation: 1, Current: digest} }
 
-// Admit readmits an installation that already has a row. It replaces a credential that was never
-// accepted, and keeps one that was (R6).
+// Admit readmits an installation that already has a row. It replaces the stored credential only if the machine
+// has never authenticated with it (R6).
 func (r *Row) Admit(digest secret.Digest) Admission {
 	switch i := secret.Match(digest, r.Current, r.Next); {
 	case i >= 0:
@@ -233,6 +232,6 @@ func (r *Row) Admit(digest secret.Digest) Admission {
 	return Replaced
 }
 
-// Delete marks the row as deleted. The row keeps its digests, so that it can tell
-// the machine that it was deleted.
+// Delete marks the row as deleted. The row keeps its digests, so that the plane can still recognize the machine
+// and tell it about the deletion.
 func (r *Row) Delete() { r.Deleted = true }

@@ -19,7 +19,7 @@ const (
 // digest of its SubjectPublicKeyInfo.
 type Keys struct {
 	Mtls   bool          // the machine uses mutual TLS
-	Toward Kind          // the kind that a person requested; cleared once the machine uses it
+	Toward Kind // the credential kind that a person asked the machine to switch to; cleared after the switch
 	Key    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
 	Next   secret.Digest // digest of a key that is certified but not used yet; zero if there is none
 	Past   secret.Digest // digest of the previous key, which is never certified again
@@ -56,8 +56,8 @@ func (r *Row) descend() {
 	r.Keys = Keys{Past: r.Keys.Key}
 }
 
-// Wish records the kind of credential that a person requested. If the person first asked for mutual TLS
-// and now wants the machine to stay at bearer, Wish also drops the key that was certified for the move.
+// Wish records a request to switch the machine to the given credential kind. If this cancels an unfinished
+// switch to mutual TLS, Wish also discards the key that was certified for that switch.
 func (r *Row) Wish(to Kind) {
 	r.Keys.Toward = to
 	if to == Bearer && !r.Keys.Mtls {
@@ -71,8 +71,8 @@ func (r *Row) There() bool {
 	return t == NoKind || (t == MutualTLS) == r.Keys.Mtls
 }
 
-// ErrSuperseded is the error for a request to certify a key that was replaced. A
-// reverted or copied disk therefore cannot restore an old key.
+// ErrSuperseded is the error for a request to certify a key that was replaced. This keeps a machine with a
+// reverted or cloned disk from reviving an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
 // Certify judges a request for a certificate. All parameters are digests: "bearer" identifies the

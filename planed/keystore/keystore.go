@@ -31,7 +31,7 @@ const (
 	schemeFile = "file:"
 )
 
-// isURI reports whether name refers to a key in a token.
+// isURI reports whether name refers to a key in a hardware token (PKCS #11).
 func isURI(name string) bool { return strings.HasPrefix(name, schemeP11) }
 
 // Open opens a key. name is a file path, a file: URI or a pkcs11: URI.

@@ -25,7 +25,8 @@ type failures struct {
 }
 
 const (
-	// limitWindow is how long a source's hash and its failures are remembered (R18).
+	// limitWindow is how long the limiter remembers failed attempts and the hashed address they came from
+	// (R18).
 	limitWindow  = 10 * time.Minute
 	limitPerHost = 30 // failures allowed per source within limitWindow
 	limitSources = 8192
@@ -94,7 +95,7 @@ func (l *Limiter) Fail(remote string) (wait time.Duration) {
 	return limitWindow - now.Sub(f.since)
 }
 
-// Sweep forgets the sources whose window is over.
+// Sweep deletes the failure counts that are older than limitWindow.
 func (l *Limiter) Sweep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,9 +110,8 @@ func (l *Limiter) expire(now time.Time) {
 	}
 }
 
-// sweep makes room for a new source. It first removes the sources whose window is
-// over. If there are still too many, because many sources attack at once, it
-// removes arbitrary ones.
+// sweep makes room to track another source address. It removes expired entries first. If the table is still too
+// full, as in a distributed attack, it removes arbitrary entries.
 func (l *Limiter) sweep(now time.Time) {
 	l.expire(now)
 	for s := range l.window {

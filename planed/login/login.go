@@ -12,9 +12,9 @@
 //
 // # Strangers
 //
-// Strangers must not be able to keep a person out. Public keys are no secret, so a
-// stranger can send any number of requests with the key of a person and a bad signature,
-// and any number of valid signatures by unknown keys.
+// Strangers (unauthenticated callers) must not be able to block a person's login. Public keys are no secret, so
+// a stranger can send any number of requests with the key of a person and a bad signature, and any number of
+// valid signatures by unknown keys.
 //
 //   - A used nonce is remembered for the key that signed it. The plane marks a nonce as used
 //     (Verifier.Use) only after it has found that the key is known. Strangers therefore fill no table,
@@ -62,7 +62,7 @@ const (
 	slowRSABits  = 4096
 )
 
-// Errors of Verifier. People see them, so they do not say which keys are known.
+// Errors returned by Verifier. They can reach clients, so they must not reveal which keys are registered.
 var (
 	ErrNonce     = errors.New("the challenge is unknown, expired or already used")
 	ErrKey       = errors.New("the public key cannot be used to log in")
@@ -84,16 +84,15 @@ type Verifier struct {
 	once sync.Once
 	key  [32]byte
 	mu   sync.Mutex
-	used map[string]uses // by fingerprint
+	used map[string]uses // used nonces, keyed by the signing key's fingerprint
 }
 
-// uses maps each nonce that one key has used to the nonce's expiry time, in Unix milliseconds. The
-// entries are small, because one key can have many.
+// uses maps the nonces that one SSH key has signed to their expiry times, in Unix milliseconds. The
+// representation is compact because there can be up to maxUsed entries.
 type uses map[use]int64
 
-// use is a digest that identifies one use of a nonce. For a change of rights, the digest also
-// covers the path of the request, because one signature can cover the transfers of several
-// machines.
+// use is a digest that identifies one use of a nonce. For requests that change access rights, it includes the
+// request path. This lets one signature authorize a batch of machine transfers, each exactly once.
 type use [16]byte
 
 func (v *Verifier) init() {
@@ -139,7 +138,7 @@ type Signed struct {
 	Touched bool // the key is a security key, and the person touched it
 
 	nonce   [24]byte
-	path    string // path of the request for a change of rights; otherwise empty
+	path    string // the request path if the request changes access rights; otherwise empty
 	expires time.Time
 }
 
@@ -165,8 +164,8 @@ func (v *Verifier) Verify(r wire.LoginRequest) (Signed, error) {
 	if err != nil {
 		return Signed{}, err
 	}
-	// The message always contains one of our URLs, even if the request names another one. A
-	// signature that was made for another plane is therefore invalid here (R37).
+	// Build the expected message from this plane's own URL, even if the request names a different one. This
+	// rejects signatures that were made for another plane (R37).
 	return v.verify(r.Nonce, pub, sig, wire.NamespaceLogin, wire.LoginMessage(r.Nonce, v.own(r.URL)))
 }
 
@@ -188,9 +187,8 @@ func (v *Verifier) Touch(t wire.Touch, subject string) (Signed, error) {
 	return s, err
 }
 
-// Change verifies a signature over a change of rights. path is the path of the
-// request. One signature can cover the transfers of several machines, so its nonce
-// can be used once for each path.
+// Change verifies the signature on a request that changes access rights. The nonce is valid once per request
+// path, so that one signature can authorize a batch of machine transfers.
 func (v *Verifier) Change(cs wire.ChangeSignature, c wire.Change, path string) (Signed, error) {
 	sig, err := sshsig.ParseSignature(cs.Signature)
 	if err != nil {
@@ -214,7 +212,7 @@ func (v *Verifier) own(dialled string) string {
 	return v.URL
 }
 
-// each returns the message for each URL of the plane.
+// each calls "message" for each of the plane's URLs and returns the results.
 func (v *Verifier) each(message func(url string) []byte) [][]byte {
 	urls := []string{v.URL}
 	if v.URLs != nil {
@@ -253,9 +251,8 @@ func (v *Verifier) verify(nonce string, pub ssh.PublicKey, sig *sshsig.Signature
 	return Signed{}, ErrSignature
 }
 
-// touched reports whether a security key made the signature while it was touched.
-// The flags and the counter follow the signature, and the signature covers them
-// (OpenSSH's PROTOCOL.u2f).
+// touched reports whether sig comes from a security key and has the user-presence flag set. The flag is stored
+// after the signature blob and is part of the signed data (see OpenSSH's PROTOCOL.u2f).
 func touched(pub ssh.PublicKey, sig *ssh.Signature) bool {
 	const userPresence = 1
 	if t := pub.Type(); t != ssh.KeyAlgoSKED25519 && t != ssh.KeyAlgoSKECDSA256 {
@@ -290,8 +287,7 @@ func keyOf(pub ssh.PublicKey) Key {
 	}
 }
 
-// ParseKey parses a public key. It returns an error for a kind of key that people cannot log in
-// with.
+// ParseKey parses a public key. It returns an error if the key type is not allowed for logins.
 func ParseKey(authorized string) (Key, error) {
 	pub, err := parseKey(authorized)
 	if err != nil {
@@ -317,9 +313,8 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 	return head, expires, nil
 }
 
-// Use records that the nonce of a signature was used. It returns ErrNonce if the nonce was used before.
-// Call it only if the key belongs to a person. Otherwise, strangers could fill the memory with used
-// nonces.
+// Use records that the nonce of a signature was used. It returns ErrNonce if the nonce was used before. Call it
+// only for registered keys. Otherwise, anybody could fill the plane's memory with used nonces.
 func (v *Verifier) Use(s Signed) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/identity"
 )
 
-// Wish is a request to a machine, made by a person or a token.
+// Wish is a request for a machine to run its probes, upload its log or rotate its credential.
 type Wish struct {
 	Kind string
 	// Lines is the number of log lines to upload. 0 means wire.DefaultLogLines.
@@ -21,8 +21,8 @@ type Wish struct {
 	CredentialKind identity.Kind
 }
 
-// Ask stores a request for the machine (R16). An open request of the same kind is kept if its answer will
-// satisfy the new request too, and is replaced otherwise.
+// Ask records a request for the machine to pick up at its next check (R16). If a pending request of the same
+// kind already covers the new one, Ask keeps the pending request. Otherwise, Ask replaces it.
 func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	case wire.RequestLogs:
 		at, replaces = &r.Asked.Logs, cmp.Or(w.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
 	case wire.RequestProbe:
-		at, replaces = &r.Asked.Probe, true // the probes for the open request may have run already
+		at, replaces = &r.Asked.Probe, true // always replace a pending request: its probes may already have run
 	case wire.RequestRotate:
 		at, replaces = &r.Asked.Rotate, r.elsewhere(w.CredentialKind)
 	default:
@@ -52,13 +52,12 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	// The machine sends this time back to identify the request, so it is truncated
 	// to the precision of times in JSON.
 	v := now.UTC().Truncate(time.Millisecond)
-	// A new rotation request must be dated later than all answered requests, even if the clock was set back.
-	// The machine answers a request by using a new generation, so every answered request is older than
-	// IssuedAt.
+	// Give a new rotation request a timestamp after IssuedAt, even if the clock was set back. All completed
+	// requests predate IssuedAt, so the machine cannot mistake the new request for one of them.
 	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == wire.RequestRotate && v.Before(earliest) {
 		v = earliest
 	}
-	// A request that replaces the open request needs a later time.
+	// Timestamps identify requests, so a replacement must have a later timestamp than the pending request.
 	if before := at.Add(time.Millisecond); !at.IsZero() && v.Before(before) {
 		v = before
 	}

@@ -28,18 +28,18 @@ type Check struct {
 	Presented Proof
 	Mark      wire.CheckHeader
 	Digest    [16]byte // digest of the exact bytes of the body
-	Given     [16]byte // the new mark that the plane sends in its answer (see Lines)
+	Given     [16]byte // the value that the plane's response asks the machine to echo (see Lines)
 	At        time.Time
-	// Two is true if two machines present this identity (see Lines). Late is true if a newer check of the same
-	// run was accepted before (see Sequence). The store sets both fields. It keeps Lines and Sequence in
-	// memory.
+	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check arrived
+	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
 	Two, Late bool
 	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the
 	// plane will soon refuse this version.
 	Gate     int64
 	Retiring bool
-	// Wanted holds the version of each signed material that machines should have, or 0 if no version is
-	// retiring. Any other version is treated as retiring, unless it is lower than the one in Spared.
+	// During a rotation of the URL or trust roots, Wanted holds the version that machines should have;
+	// otherwise it holds 0. A check that reports a different version is recorded as a use of the old version,
+	// unless that version is lower than the one in Spared.
 	Wanted, Spared Held
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
@@ -53,8 +53,8 @@ type Heard struct {
 	Events   []audit.Event
 }
 
-// Hear applies a check to the row. For a late check, it records only the use of the credential and any
-// evidence of a clone (R12).
+// Hear applies a check to the row. If the check arrived out of order, Hear records only the use of the
+// credential and any evidence of a clone (R12).
 func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	standing, events, changed := r.Use(c.Presented, c.At)
 	h := Heard{Standing: standing, Events: events, Changed: changed}
@@ -113,8 +113,8 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
 	t.Signers, t.Capacity, t.Answers = signers(b.Signers), capacity(b.Capacity), answers(b.Answers)
-	// Until the probes have run, agentd sends b.Own: the codes of the blockers that it detects by itself. Such
-	// a check updates only those blockers and keeps the others (R15).
+	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
+	// their codes. Update just those blockers and keep the rest (R15).
 	if len(b.Own) > 0 {
 		var found []wire.Blocker
 		if b.Readiness != nil {
@@ -163,8 +163,7 @@ func signers(all []string) (valid []string) {
 	return valid
 }
 
-// stopReason returns a known reason unchanged, and "signal" for every other word
-// (R11).
+// stopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).
 func stopReason(s string) string {
 	switch s {
 	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonHandoff, wire.ReasonSignal, wire.ReasonRevoked:
@@ -196,8 +195,7 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 	return set
 }
 
-// answer clears a request if the machine echoes exactly the time that identifies it
-// (R16).
+// answer clears each pending request whose exact timestamp the machine has echoed back (R16).
 func (r *Row) answer(echo wire.Requests) {
 	clear := func(at *time.Time, echo *time.Time) {
 		if echo != nil && !at.IsZero() && at.Equal(*echo) {
@@ -208,8 +206,8 @@ func (r *Row) answer(echo wire.Requests) {
 		r.AnswerLogs(*echo.Logs)
 	}
 	clear(&r.Asked.Probe, echo.Probe)
-	// When asked to switch to another kind of credential, an old agent only rotates its secret. In that case
-	// the request stays open.
+	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
+	// ignore the kind and only rotate their secret.
 	if r.Credential.There() {
 		clear(&r.Asked.Rotate, echo.Rotate)
 		if r.Asked.Rotate.IsZero() {
@@ -269,7 +267,7 @@ func trimEdge(s string) string {
 	return s
 }
 
-// text makes a sentence safe to store and display.
+// text sanitizes free-form text from a machine for storage and display.
 func text(s string, ownURL func(string) bool) string { return clean(s, maxText, ownURL) }
 
 // clean makes text safe to display and truncates it to limit characters. It removes control characters, which

@@ -4,10 +4,9 @@ package machine
 // was copied. It must not confuse them with one machine that restarts, loses
 // answers or is reverted (R28).
 //
-// Every answer contains a mark, and the next check echoes the mark of the last
-// answer that arrived. The checks of one run of agentd therefore form a line. Each
-// check echoes the mark from the answer to the previous check. If that answer was
-// lost, the check echoes the same mark as the previous check.
+// Every response to a check contains a unique value, the "mark". Each check echoes the last mark that the
+// machine received, so a lost response makes it echo the same mark twice. The checks from one agentd process
+// thus form a chain, called a "line".
 //
 // One machine has one line at a time. A restart or a reverted snapshot begins a new line and usually ends the
 // old one. If a check was delayed past a restart, the old line continues once. If there are two machines, the
@@ -26,8 +25,8 @@ type Lines struct {
 	turns         uint8
 }
 
-// turnsOfTwo is how often the checks must switch between two lines before Lines reports two machines. One
-// machine with a delayed check causes only two switches: first its old line continues, and then its new line.
+// turnsOfTwo is how many times checks must alternate between two agentd processes before Lines reports a clone.
+// A single machine can cause two alternations, if a check sent before a restart arrives after it.
 const turnsOfTwo = 3
 
 // line describes the latest check of one agentd run. The zero value means that no check has arrived.
@@ -37,8 +36,8 @@ func (l line) goesOn(run, echo uint64) bool {
 	return l.run == run && echo != 0 && (echo == l.mark || echo == l.echo)
 }
 
-// Heard records an accepted check and the mark in its answer. It reports whether
-// the checks come from two machines.
+// Heard records an accepted check. "echo" is the mark that the check echoed, and "given" is the new mark in the
+// response (see Lines). Heard reports whether two machines appear to share the identity.
 func (l *Lines) Heard(run, echo string, given []byte) bool {
 	r, e := sum(run), sum(echo)
 	now := line{r, sum(given), e}
@@ -68,17 +67,16 @@ func sum[T string | []byte](s T) uint64 {
 	return h
 }
 
-// Sequence remembers the number of a machine's last check in its current run of
-// agentd. A store may keep it in memory only.
+// Sequence tracks the sequence numbers of a machine's checks, to detect checks that arrive out of order. A
+// store need not persist it.
 type Sequence struct {
-	run  uint64 // hash of the run's instance ID
-	seq  uint64 // number of the last check that was not late
-	late uint64 // number of the most recent late check since seq was set, or 0
+	run  uint64 // hash of the agentd process's instance ID
+	seq  uint64 // sequence number of the last check that arrived in order
+	late uint64 // sequence number of the last out-of-order check; reset to 0 when seq changes
 }
 
-// Late records an accepted check. It reports whether the check arrived late, which
-// means after a newer check of the same run. Passing the same check again gives the
-// same answer.
+// Late records an accepted check and reports whether it arrived after a newer check from the same agentd
+// process. Repeating the call for the same check gives the same result.
 //
 // A single check with a lower number than the newest one is assumed to be delayed. If the next check continues
 // upwards from that lower number (say 9, then 4, then 5), it is not late: the machine was reverted to a memory

@@ -2,16 +2,16 @@ package machine
 
 import "time"
 
-// Meter limits how often one machine can make the plane write or issue something.
-// Without it, a single admitted machine could fill the disk with its rotations.
+// Meter rate-limits a machine's expensive requests, such as those that write to the store or issue a
+// certificate. Without it, a single machine could fill the disk by rotating its credential in a loop.
 //
 // Every such request has a price. A machine pays from its credit, which is restored evenly over time (the
 // generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster checks in test
 // labs. With the normal MinGap of 10 seconds:
 //
 //   - A machine whose readiness changes before every check spends credit half as fast as it regains it.
-//   - A rotation costs 30 seconds: the machine stages a secret and then uses it in a
-//     check. Both write to the audit log.
+//   - A rotation costs 30 seconds' worth of credit: the machine stages a secret and then uses it in a check.
+//     Both write to the audit log.
 //   - The full credit is worth two minutes. That covers an install (check, rotate, fetch material, check
 //     again), with room for more restarts and rotations right afterwards.
 //
@@ -40,7 +40,7 @@ func (m *Meter) Take(p Price, gap time.Duration, now time.Time) (wait time.Durat
 	}
 	at, unit := now.UnixMicro(), max(1, gap.Microseconds()/4)
 	last := at + int64(credit)*unit
-	if m.full > last { // the clock was set back, which must not cost the machine anything
+	if m.full > last { // the clock was set back; do not penalize the machine for that
 		m.full = at
 	}
 	full := max(m.full, at) + int64(p)*unit

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/planed/redact"
 )
 
-// CheckName returns an error if a person cannot give this name to a machine.
+// CheckName validates a machine name that a user has chosen.
 func CheckName(name string) error {
 	if err := wire.CheckName(name); err != nil {
 		return fmt.Errorf("name: %w", err)
@@ -18,7 +18,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckLabels returns an error if a person cannot give these labels to a machine.
+// CheckLabels validates machine labels that a user has chosen.
 func CheckLabels(labels map[string]string) error {
 	if len(labels) > MaxLabels {
 		return ErrTooManyLabels

@@ -2,13 +2,14 @@ package machine
 
 import "time"
 
-// Pace holds the current check interval and the related corrections to presence. A pace.Pacer recomputes it
-// while the plane runs. A published Pace is immutable.
+// Pace holds the current check interval and the adjustments that keep machines' presence accurate under
+// changing load. A pace.Pacer recomputes it while the plane runs. A published Pace is immutable.
 type Pace struct {
 	Interval time.Duration // the interval that this plane sends to machines
 	Longest  time.Duration // the longest interval that a machine may still be using
-	// Lapsed keeps absent machines absent when Policy.Silence grows. Lapsed.At is when it grew. Machines that
-	// last checked before Lapsed.Check were already absent then.
+	// Lapsed prevents absent machines from appearing present again when the timeout (Policy.Silence) is raised.
+	// Lapsed.At is when the timeout was raised. Machines that last checked before Lapsed.Check had already
+	// timed out.
 	Lapsed Cutoff
 	// Spared keeps machines present while an overloaded plane refuses their checks. It applies to machines that
 	// last checked at or after Spared.Check. Their silence is measured from Spared.At, the time of the latest
@@ -16,7 +17,8 @@ type Pace struct {
 	Spared Cutoff
 }
 
-// Cutoff splits the machines into two groups by the time of their last check. The zero value has no effect.
+// Cutoff describes a presence adjustment that depends on whether a machine last checked before Cutoff.Check
+// (see Pace.Lapsed and Pace.Spared). The zero value has no effect.
 type Cutoff struct {
 	Check time.Time `json:"check"`
 	At    time.Time `json:"at"`

@@ -37,13 +37,13 @@ func (p Policy) SilenceAt(interval time.Duration) time.Duration {
 	return max(12*p.MinGap(), 2*interval+2*p.MinGap())
 }
 
-// Flat is how long the old version of a material must be unused before the plane refuses it. It exceeds the
-// longest gap between a machine's checks, even if one check is lost.
+// Flat returns how long a rotation waits after the last use of the old version before rejecting that version.
+// The wait is long enough for every running machine to check, even if one check is lost.
 func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinGap() }
 
-// Epoch describes when the plane was down. Opened is when the store was opened. Alive is the last time the
-// previous process was known to be running, or zero for a new store. A clock jump or a suspend of the plane's
-// host is treated as a restart.
+// Epoch describes the plane's most recent downtime. Opened is when the store was opened. Alive is the last time
+// the previous process was known to be running, or zero for a new store. A clock jump or a suspend of the
+// plane's host is treated as a restart.
 type Epoch struct {
 	Opened, Alive time.Time
 }
@@ -67,15 +67,15 @@ func (e Epoch) afterParts(seen time.Time, wall, ran time.Duration) Epoch {
 	return Epoch{Opened: seen.Add(wall), Alive: seen.Add(ran)}
 }
 
-// heardUntil returns the time from which silence is counted. If a machine was
-// present when the plane went down, its silence starts when the plane is up again:
-// an outage of the plane makes no machine absent (R19).
+// heardUntil returns the time at which a machine's absence timeout starts, normally its last check. If the
+// machine was present when the plane went down, the timeout starts when the plane came back, so that an outage
+// does not mark machines absent (R19).
 func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
 	// A last check far in the future means that the clock was set back. One that is only slightly ahead comes
 	// from a concurrent request.
 	future := last.After(now.Add(p.Silence()))
-	// If Alive is zero, the previous run did not record when it was last alive. The silence is then counted
-	// from the start of this run.
+	// If e.Alive is zero, it is unknown when the plane went down. Start the absence timeout from the plane's
+	// startup.
 	switch {
 	case !future && !last.Before(e.Opened):
 		return last
@@ -102,9 +102,9 @@ func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince
 	return wire.Present, time.Time{}
 }
 
-// Stuck reports whether a rotation makes no progress. Its arguments are the time at
-// which the rotation was requested or staged, and the time of the last check. If
-// the machine is silent, the rotation is not stuck: it waits for the machine.
+// Stuck reports whether a machine keeps checking without completing its credential rotation. "since" is when
+// the rotation was requested or staged, and "heard" is the time of the last check. Time since that check is
+// ignored, so going offline does not make a rotation stuck.
 func (p Policy) Stuck(since, heard time.Time) bool {
 	return !since.IsZero() && heard.Sub(since) > p.Silence()
 }

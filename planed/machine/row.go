@@ -3,13 +3,12 @@
 // calls one method, and writes the Row and the returned audit events in one transaction. All decisions are made
 // here, so every store behaves the same.
 //
-// Three facts stay separate. Presence is computed from the age of the last check
-// when somebody asks. Lifecycle depends on what the machine last said and whether
-// it kept checking. Readiness depends on the blockers that it last reported.
-// Nothing about the future is stored (R12).
+// Three facts stay separate. Presence is computed from the age of the last check on every read. Lifecycle
+// depends on what the machine last said and whether it kept checking. Readiness depends on the blockers that it
+// last reported. Nothing about the future is stored (R12).
 //
-// The package must not know HTTP, stores, secrets or addresses. What a machine
-// reports about itself is for display and proves nothing (R13).
+// The package must not know about HTTP, stores, secrets or addresses. What a machine reports about itself is
+// for display and proves nothing (R13).
 package machine
 
 import (
@@ -32,7 +31,7 @@ type NamedBy string
 const (
 	NamedByNobody  NamedBy = ""
 	NamedByMachine NamedBy = "machine" // the name is the first usable host name that the machine reported
-	NamedByPerson  NamedBy = "person"  // a person chose the name, and no host name replaces it
+	NamedByPerson  NamedBy = "person" // a person chose the name, so reported host names never override it
 )
 
 // Row is everything that the plane stores about a machine.
@@ -46,20 +45,20 @@ type Row struct {
 	Installation secret.Digest
 	Credential   identity.Row
 	IssuedAt     time.Time // when the current generation was admitted or first used
-	StagedAt     time.Time // when the next generation was staged; zero if none is
+	StagedAt     time.Time // when the next credential generation was staged; zero if none is pending
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
 	Told         Told
 	Asked        Asked
 	LastCheck    time.Time // zero before the first check. Saved with a delay, so a crash can lose the latest value
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
-	BarredAt     time.Time // when the secret was last presented in place of a required certificate. Only in memory
-	// CloneSuspected is true if two machines seem to share this identity. A new credential generation or a
-	// readmission clears it, because only one of the two can continue after that.
+	BarredAt     time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
+	// CloneSuspected is true if two machines seem to share this identity. A credential rotation or readmission
+	// clears the flag, because afterwards only one of the machines can authenticate.
 	CloneSuspected bool
 	// Gate is the version of the gate token that was last presented, 0 for none.
 	Gate     int64
 	GateUses Uses
-	// Held contains the versions of signed material that the machine reported.
+	// Held contains the versions of the plane's URL and trust roots that the machine last reported.
 	Held               Held
 	URLUses, TrustUses Uses
 	Deleted            *Deleted
@@ -67,17 +66,17 @@ type Row struct {
 }
 
 // Held contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
-// version is 0 if the machine has none. The machine reports these versions itself. A false report only affects
-// the rotation of that machine.
+// version is 0 if the machine has none. The machine reports these versions itself. They are not verified,
+// because a false report affects only that machine.
 type Held struct {
 	URL   int64 `json:"url,omitempty"`
 	Trust int64 `json:"trust,omitempty"`
 }
 
-// maxHeld is the highest version that is accepted from a machine.
+// maxHeld is the highest URL or trust-root version that a machine may report.
 const maxHeld = 1<<31 - 1
 
-// heldOf reads the versions in the body of a check.
+// heldOf extracts the URL and trust-root versions from the version map in a check.
 func heldOf(have map[string]int64) Held {
 	bound := func(v int64) int64 {
 		if v < 0 || v > maxHeld {
@@ -99,7 +98,7 @@ func (r *Row) Holds(kind string) int64 {
 	return r.Gate
 }
 
-// UsesOf returns the machine's uses of the retiring version of the given material.
+// UsesOf returns how often, and when, the machine used the old version of a material during its rotation.
 func (r *Row) UsesOf(kind string) Uses {
 	switch kind {
 	case wire.MaterialURL:
@@ -110,18 +109,18 @@ func (r *Row) UsesOf(kind string) Uses {
 	return r.GateUses
 }
 
-// Uses records how often a version has been used since it began to retire. Like LastCheck, it is saved with a
-// delay.
+// Uses counts how often a machine has used the version that a rotation is replacing. Like LastCheck, it is
+// persisted with a delay.
 type Uses struct {
 	Count int64
 	Last  time.Time // zero if the version has not been used
 }
 
-// Told is what the machine last reported about itself. Stores keep it in this JSON format, and people see the
-// embedded wire types unchanged. A new field is therefore added only in core/wire and in Row.tell.
+// Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the
+// embedded wire types unchanged. To add a field, you therefore only need to edit core/wire and Row.tell.
 type Told struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
-	Seq      uint64     `json:"seq,omitempty"`      // number of the last check that changed the row; the numbers start again with each Instance
+	Seq      uint64     `json:"seq,omitempty"` // sequence number of the last check that changed the row; resets when agentd restarts
 	Digest   BodyDigest `json:"body,omitzero"`
 	Said     string     `json:"said,omitempty"` // "" (never), wire.SaidRunning or wire.SaidStopping
 	Reason   string     `json:"reason,omitempty"`
@@ -131,7 +130,7 @@ type Told struct {
 	Blockers []wire.Blocker `json:"blockers,omitempty"`
 	ProbedAt time.Time      `json:"probed_at,omitzero"` // zero until a check reports readiness
 	Signers  []string       `json:"signers,omitempty"`  // fingerprints of the keys whose orders the machine accepts
-	Stale    bool           `json:"stale,omitempty"`    // ProbedAt belongs to an earlier run of agentd
+	Stale    bool           `json:"stale,omitempty"` // agentd has restarted since ProbedAt
 	Capacity *wire.Capacity `json:"capacity,omitempty"`
 }
 
@@ -180,15 +179,15 @@ type By struct {
 	Actor  string // as in the audit log: person:dana, token:ci
 	Person string // the person, or the owner of the token
 	Owner  bool   // the person has the "owner" role
-	// Session is the digest of the session or token. A store looks it up again in the
-	// transaction that makes the change, so that a session that has just ended changes
-	// nothing. It is zero for commands on the host of the plane.
+	// Session is the digest of the caller's login session or token. The store revalidates it inside the write
+	// transaction, in case it has just been revoked. It is zero for planed commands run on the plane's host.
 	Session secret.Digest
-	// Proof is the evidence, beyond the session, that the person consents. It is required to change rights.
+	// Proof shows that the person authorized this request (see package vouch). Changes to access rights require
+	// it in addition to a valid session.
 	Proof vouch.Proof
 }
 
-// Errors of the methods of Row.
+// Errors returned by Row's methods.
 var (
 	ErrNotYours       = errors.New("the machine belongs to another person")
 	ErrNoKind         = errors.New("unknown kind of request")
@@ -374,7 +373,8 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 	}
 	did.Staged, err = r.Credential.Rotate(generation, digest)
 	if did.Staged {
-		// Keep StagedAt if the new digest replaces an unused one: the rotation has been pending all along.
+		// If this digest replaces one that was staged but never used, it is still the same rotation, so keep
+		// StagedAt.
 		if r.StagedAt.IsZero() {
 			r.StagedAt = now
 		}
@@ -384,9 +384,9 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 	return did, ev, err
 }
 
-// Rotated is the outcome of a request for the next generation or for a certificate.
+// Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
 type Rotated struct {
-	Standing identity.Standing // the proof's standing before the request; Next means that it has now become Current
+	Standing identity.Standing // how the presented credential was classified before the request took effect
 	Staged   bool              // the digest or key was staged by this request
 	Changed  bool              // the row must be written
 }
@@ -400,7 +400,7 @@ type Proof struct {
 // Bearer returns the proof of a machine that presented the secret with this digest.
 func Bearer(d secret.Digest) Proof { return Proof{Digest: d} }
 
-// Judge compares the proof with a stored credential and returns the proof's standing.
+// Judge classifies the presented secret or certificate against the stored credential r.
 func (p Proof) Judge(r *identity.Row) identity.Standing {
 	if p.Key {
 		return r.JudgeKey(p.Digest)
@@ -408,8 +408,8 @@ func (p Proof) Judge(r *identity.Row) identity.Standing {
 	return r.Judge(p.Digest)
 }
 
-// Use records that the machine presented this proof in a request that changes nothing else in
-// the row. changed reports whether the row must be written.
+// Use records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
+// "changed" reports whether the row must be saved.
 func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event, changed bool) {
 	was := r.Credential.Keys.Mtls
 	use := r.Credential.Use
@@ -489,7 +489,7 @@ func (r *Row) events(now time.Time, actor, action string, detail map[string]stri
 	return []audit.Event{r.event(now, actor, action, detail)}
 }
 
-// Gone describes a tombstone in wire format.
+// Gone returns the API representation of a deleted machine.
 func (r *Row) Gone() *wire.Deleted {
 	if r.Deleted == nil {
 		return nil

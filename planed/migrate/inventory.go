@@ -62,7 +62,7 @@ func (v *inventory) add(item ledger.Item) error {
 	return nil
 }
 
-// compare reads the target, and returns an error unless its records match the inventory.
+// compare checks that the target store contains exactly the records that were read from the source.
 func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) error {
 	var got inventory
 	if err := got.watch(target)(ctx, func(ledger.Item) error { return nil }); err != nil {

@@ -1,6 +1,6 @@
 // Package migrate moves the store of a plane from its file to PostgreSQL, and back.
 //
-// # Why at most one store serves
+// # Why only one store is live at a time
 //
 // An outdated copy would accept machines that were deleted since. So the source is closed for good before the
 // target opens, and a random token ties the two steps together:
@@ -38,14 +38,15 @@ import (
 	"fleet.example/fleet/planed/store/postgres"
 )
 
-// Schema names the Report document.
+// Schema is the JSON schema name of Report.
 const Schema = "fleet.plane-migrated/v1"
 
-// Report is the result of a move.
+// Report is the result of a migration.
 type Report struct {
 	Schema string `json:"schema"`
 	Store  string `json:"store"` // where the plane is now: "postgres" or "file"
-	// Tables is empty and Head is null if an earlier run has copied and compared the records.
+	// Tables and Head are unset if this run only completed an interrupted migration that had already copied the
+	// records.
 	Tables []Count         `json:"tables"`
 	Head   *wire.AuditHead `json:"audit_head"`
 }
@@ -54,7 +55,8 @@ type Report struct {
 type Options struct {
 	Dir     string
 	DSNFile string
-	// Pause asks a running plane to release its store. It is called once the database has answered.
+	// Pause asks a running plane to release its store. It is called only after connecting to the database has
+	// succeeded.
 	Pause func(context.Context) error
 
 	interrupt func() error // for tests: called between two steps
@@ -129,7 +131,7 @@ func (m *move) set(ctx context.Context, state postgres.State, token string) erro
 	return err
 }
 
-// openFile opens a bbolt file. It waits up to a minute for a pausing plane to release the file.
+// openFile opens a bbolt file. It waits up to a minute for a running plane to release the file.
 func openFile(ctx context.Context, path string) (*bolt.Store, error) {
 	for end := time.Now().Add(time.Minute); ; {
 		s, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true, Fenced: true}) // waits a second for the lock
@@ -209,7 +211,7 @@ func (m *move) toFile(ctx context.Context) error {
 			func() error {
 				err := m.fetch(ctx, token)
 				if err != nil {
-					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this fails too, the plane is unavailable until the move is repeated
+					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
 				}
 				return err
 			},
@@ -221,7 +223,8 @@ func (m *move) toFile(ctx context.Context) error {
 	return m.steps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
 }
 
-// fetch replaces the file with a fenced copy of the database.
+// fetch copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
+// completes.
 func (m *move) fetch(ctx context.Context, token string) error {
 	if old, err := bolt.FenceOf(m.path); err == nil && old == "" || errors.Is(err, bolt.ErrInUse) {
 		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it to another place")

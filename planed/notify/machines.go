@@ -41,7 +41,8 @@ func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
 	return 0
 }
 
-// compare sets n.waiting to the conditions that differ from the reported ones.
+// compare finds the machine problems that have begun or ended since they were last reported, and stores them in
+// n.waiting.
 func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 	current := map[string]trouble{}
 	for id := range n.state.Reported {

@@ -2,8 +2,8 @@
 //
 // # Invariants
 //
-//   - A check never waits for a notification. Checks do not know this package: one goroutine reads the store in
-//     rounds, and holds no store lock while the operator's program runs.
+//   - A check never waits for a notification. A separate goroutine polls the store in rounds, and holds no
+//     store lock while the operator's program runs.
 //   - Each state is reported once. A round compares the conditions of all machines with those already reported,
 //     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.
@@ -66,7 +66,7 @@ type Notifier struct {
 	Config
 	failure atomic.Pointer[string]
 	state   state
-	term    int64                    // the result of Duty.Hold when the state was loaded
+	term    int64 // the leadership term (see Duty.Hold) in which the state was loaded
 	changed bool                     // the state has unsaved changes
 	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
 }
@@ -81,7 +81,8 @@ const (
 	// maxAttempts limits the attempts to send one event. The pause doubles after each failure, so with the
 	// default policy the attempts span about eleven hours.
 	maxAttempts = 12
-	// roundLimit is how long a round keeps starting new notifications. Machines and orders each get this long.
+	// roundLimit is the time budget for sending notifications in one polling round. Machine events and order
+	// events have separate budgets. A notification in progress is allowed to finish.
 	roundLimit = 10 * time.Second
 )
 

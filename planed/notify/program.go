@@ -22,7 +22,7 @@ const (
 	maxStderr      = 1 << 10
 )
 
-// Program is the path of the operator's program.
+// Program is the path of the executable given to planed serve --notify.
 type Program string
 
 // Send runs the program with the notification on its standard input. If the program takes too long or

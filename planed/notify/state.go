@@ -20,7 +20,8 @@ type state struct {
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
 const maxState = 512 << 20
 
-// onDuty reports whether this replica sends the notifications. A replica that takes over loads the state.
+// onDuty reports whether this replica sends the notifications. If the replica has just become the leader,
+// onDuty first loads the previous leader's state.
 func (n *Notifier) onDuty(ctx context.Context) bool {
 	if n.Duty == nil {
 		return true
@@ -76,7 +77,7 @@ func (n *Notifier) save() {
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Duty != nil {
 		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
-			os.Remove(n.File) // after a restore, the outdated file would repeat old events
+			os.Remove(n.File) // the local file is now stale, and would cause duplicate notifications after a restore
 		}
 	} else if err == nil {
 		err = durable.WriteFile(n.File, b, 0o600)

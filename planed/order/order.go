@@ -40,7 +40,7 @@ const (
 	Every = 15 * time.Minute
 )
 
-// Errors of submissions and cancellations.
+// Errors returned when an order is submitted or cancelled.
 var (
 	ErrTaken   = errors.New("the machine already has another order with this ID")
 	ErrStarted = errors.New("the machine has already claimed the order")
@@ -50,19 +50,19 @@ var (
 // Order is what the plane knows about an order. Stores keep it in this JSON format. The encrypted
 // text is stored separately.
 type Order struct {
-	Number    uint64 `json:"-"` // later orders have higher numbers; the store assigns them
+	Number    uint64 `json:"-"` // sequence number, assigned by the store
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
 	Submitter string `json:"submitter"` // a person's name
-	Owner     string `json:"owner"`     // the machine's owner at submission; updated if a transfer keeps the order
+	Owner     string `json:"owner"` // the machine's owner; updated when the machine is transferred
 	Content   string `json:"content"`   // Content, Replaces and Lane are digests: see wire.OrderSubmission
 	Replaces  string `json:"replaces,omitempty"`
 	Lane      string `json:"lane,omitempty"`
 	Alone     bool   `json:"alone,omitempty"`
-	Size      int64  `json:"size"` // of the encrypted text, in bytes
+	Size      int64  `json:"size"` // size of the encrypted text, in bytes
 
 	State   string `json:"state"`
-	Blocker string `json:"blocker,omitempty"` // why the machine gave the order back
+	Blocker string `json:"blocker,omitempty"` // the blocker that made the machine return the order to the queue
 	Code    string `json:"code,omitempty"`    // why the order ended without a result
 	Exit    *int   `json:"exit,omitempty"`
 	Claims  int64  `json:"claims,omitempty"` // how many times the order was handed out
@@ -107,8 +107,8 @@ func (o *Order) Sees(by machine.By) bool {
 	return by.Owner || by.Person != "" && (by.Person == o.Submitter || by.Person == o.Owner)
 }
 
-// StateAt returns the state at the given time. In the store, an order can still be waiting for some
-// time after it has expired.
+// StateAt returns the order's effective state at the given time. It can differ from o.State, because the store
+// does not mark orders as expired immediately.
 func (o *Order) StateAt(now time.Time) string {
 	if o.State == wire.OrderWaiting && !now.Before(o.ExpiresAt) {
 		return wire.OrderExpired
@@ -135,8 +135,8 @@ func (o *Order) Silent(now, opened time.Time) bool {
 	return (o.State == wire.OrderClaimed || o.State == wire.OrderRunning) && now.Sub(last) > Lease
 }
 
-// Claim records that the plane hands out the order. Only the first time gets an audit entry, because
-// a machine can give an order back many times.
+// Claim records that the order was delivered to its machine. Only the first delivery is audited, because a
+// machine can return and reclaim an order many times.
 func (o *Order) Claim(now time.Time) []audit.Event {
 	o.Claims++
 	if o.State == wire.OrderWaiting {
@@ -161,9 +161,8 @@ func (o *Order) final() bool {
 	return o.Ended()
 }
 
-// Report applies a report from the machine. A repeated report changes nothing. If a report says that
-// the machine did not start the order, but the machine has claimed the order again since, the report is
-// late and changes nothing either (see wire.OrderReport.Claim).
+// Report applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
+// report that belongs to an earlier claim of this order (see wire.OrderReport.Claim).
 func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events []audit.Event) {
 	late := r.Claim != 0 && r.Claim != o.Claims && (r.State == wire.OrderWaiting || r.State == wire.OrderRefused)
 	if o.final() || late {
@@ -186,8 +185,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	state, code := r.State, ""
 	switch {
 	case state == wire.OrderRefused && !o.StartedAt.IsZero():
-		// The machine started this order and has lost its journal since, so it does not know the
-		// order any more.
+		// The machine did start this order, but no longer has a record of it because its journal was lost.
 		state = wire.OrderInterrupted
 	case state == wire.OrderRefused:
 		code = machine.Code(r.Code)
@@ -209,7 +207,7 @@ func (o *Order) End(code, actor string, now time.Time) []audit.Event {
 	return o.end(wire.OrderInterrupted, code, actor, now)
 }
 
-// Withdraw cancels an order that the machine does not have.
+// Withdraw cancels an order that its machine is not currently holding.
 func (o *Order) Withdraw(code, actor string, now time.Time) []audit.Event {
 	return o.end(wire.OrderCancelled, code, actor, now)
 }
@@ -224,9 +222,9 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, actor, "order.end", code)}
 }
 
-// Cancel cancels the order at a person's request. It returns ErrStarted for a claimed order, because
-// the machine could start it at any time. If the machine is silent, however, the order may never have
-// arrived, so it is cancelled anyway.
+// Cancel cancels the order at a person's request. It returns ErrStarted for a claimed order, because the
+// machine could start it at any time. The exception is an order whose lease has run out ("silent"), since it
+// may never have reached the machine.
 func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:

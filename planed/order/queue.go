@@ -18,7 +18,7 @@ type Entry struct {
 	Number    uint64
 	ID        string
 	Submitter string
-	Claimed   bool // the machine has the order
+	Claimed   bool // the machine has claimed the order
 	Alone     bool
 	Size      int64
 	ExpiresAt time.Time
@@ -50,7 +50,7 @@ const (
 
 const fixedBytes = 1 + 3*8 + 2*16
 
-// MarshalBinary returns the entry without its number, which is a part of its key in the store.
+// MarshalBinary encodes the entry. It omits Number, which is already part of the entry's key in the store.
 func (e Entry) MarshalBinary() ([]byte, error) {
 	var flags byte
 	if e.Claimed {
@@ -104,10 +104,10 @@ type Claim struct {
 	Have []string // see wire.OrderClaim
 	Busy []Digest
 	Idle bool
-	soon bool // also consider the orders that the machine gave back a moment ago
+	soon bool // also consider orders whose retry delay has not passed yet
 }
 
-// ClaimOf converts the request of a machine.
+// ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
 	out := Claim{Have: c.Have, Idle: c.Idle}
 	for _, lane := range c.Busy {
@@ -116,8 +116,8 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 	return out
 }
 
-// Next returns the index of the entry that the machine gets, or -1. queue holds the machine's
-// unfinished orders, oldest first.
+// Next returns the index of the entry to deliver to the machine, or -1 if there is none. The queue holds the
+// machine's unfinished orders, oldest first.
 //
 // If an order was already handed out but is missing from the machine's claim, the earlier answer may
 // have been lost, so the plane hands that order out again first. Otherwise, the machine gets the oldest
@@ -181,7 +181,7 @@ func Behind(queue []Entry, o *Order) string {
 	return ""
 }
 
-// RetryIn returns how long the machine should wait before it asks again.
+// RetryIn returns how long the machine should wait before it asks for an order again.
 func RetryIn(queue []Entry, now time.Time) time.Duration {
 	wait := Every
 	for _, e := range queue {
@@ -192,14 +192,14 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// Limits on unfinished orders. An order with a short command takes about 1 KiB. One person alone
-// cannot use up the limits of a machine or of the plane.
+// Limits on unfinished orders. An order with a short command takes about 1 KiB. The per-submitter limits keep
+// one person from filling a machine's queue or the plane's storage.
 const (
-	maxForPair    = 256 // orders of one submitter for one machine
+	maxForPair    = 256 // orders per submitter and machine
 	maxPairBytes  = 32 << 20
 	maxForMachine = 2048
 	maxMachine    = 128 << 20
-	maxSubmitter  = 512 << 20 // bytes of one submitter for all machines
+	maxSubmitter  = 512 << 20 // bytes per submitter, across all machines
 	maxPlane      = 2 << 30
 )
 
@@ -222,9 +222,9 @@ type Held struct {
 	Submitter int64 // the share that belongs to the new order's submitter
 }
 
-// Admit decides whether the plane accepts a new order. It returns the waiting orders that the new
-// one replaces: they have the same Order.Replaces, and the submitter is allowed to cancel them.
-// queue must not contain expired orders.
+// Admit checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
+// order is superseded if it has the same Replaces key and the submitter is allowed to cancel it. The queue must
+// not contain expired orders.
 func Admit(queue []Entry, o *Order, by machine.By, held Held) (replaced []Entry, err error) {
 	e := o.Entry()
 	var all, own int

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// File returns an Update that stores the record in a file. No other process may write that file.
+// File returns an Update that stores the Pacer's state in a file. No other process may write that file.
 func File(path string) Update {
 	return func(_ context.Context, change func([]byte) ([]byte, error)) error {
 		old, err := textfile.ReadFile(path, maxRecord)

@@ -57,13 +57,14 @@ type Pacer struct {
 	Log    hclog.Logger
 
 	refused atomic.Bool
-	last    record    // the record after the last step
+	last    record // the record as of the last call to Step
 	unsaved bool      // the last step could not update the stored record
-	owed    bool      // a refused check has yet to be saved in the record
-	stepped time.Time // time of the last step
+	owed    bool // the plane has rejected a check, but has not saved that fact yet
+	stepped time.Time // when Step last ran
 }
 
-// Refused notes that the plane has refused a machine for lack of capacity. It is safe for concurrent use.
+// Refused records that the plane rejected a machine's request because of overload. It is safe for concurrent
+// use.
 func (p *Pacer) Refused() { p.refused.Store(true) }
 
 // wanted returns the check interval for n machines. The interval grows in multiples of Policy.MinGap, so that
@@ -91,14 +92,16 @@ func (p *Pacer) Run(ctx context.Context) {
 	}
 }
 
-// Step updates the record and publishes the result in Policy.Live. Call it once before the plane serves.
+// Step recomputes the check interval, saves it and publishes it in Policy.Live. Call it once before the plane
+// starts serving requests.
 func (p *Pacer) Step(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, stepFor)
 	defer cancel()
 	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
 	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
-	// While the database is unreachable, the store reports an outage that lasts until now. This keeps machines
-	// present on this replica. Do not record that outage, because other replicas may have kept serving.
+	// While the database is unreachable, the store reports an ongoing outage, which keeps this replica from
+	// marking machines absent. Do not save that outage in the shared record, because other replicas may have
+	// kept serving.
 	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
 		return
 	}

@@ -12,9 +12,9 @@ import (
 
 const (
 	maxRecord = 64 << 10 // bytes
-	// maxSpared is how long overload can keep a silent machine present, as a multiple of the presence limit.
-	// Without this cap, one refused check a minute would hide dead machines forever. A live machine tries at
-	// least 15 times in this period.
+	// maxSpared caps how long an overloaded plane delays marking machines absent, as a multiple of the normal
+	// timeout. Without the cap, rejecting one check a minute would hide dead machines forever. A live machine
+	// attempts at least 15 checks in this period.
 	maxSpared = 10
 )
 
@@ -24,25 +24,26 @@ type record struct {
 	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
 	Lapsed machine.Cutoff `json:"lapsed,omitzero"`
 	Spared machine.Cutoff `json:"spared,omitzero"`
-	// Down is how long the plane was down since Spared was set. Outages do not count towards maxSpared.
+	// Down is the plane's total downtime since Spared was set. It is excluded from the maxSpared limit.
 	Down time.Duration `json:"down_ns,omitzero"`
 }
 
 // sent is a check interval that the plane has sent and that machines may still be using.
 type sent struct {
 	Interval time.Duration `json:"interval_ns"`
-	// Ended is when a replica switched to another interval. Any replica that still sends Interval resets it.
+	// Ended is when a replica stopped sending this interval. Any other replica that still sends the interval
+	// clears this field.
 	Ended time.Time `json:"ended,omitzero"`
 }
 
-// facts are the input of one step.
+// facts holds the inputs from which Pacer.Step computes the next record.
 type facts struct {
 	policy   machine.Policy
 	interval time.Duration // the interval that this plane is about to send
 	epoch    machine.Epoch
 	now      time.Time
-	stepped  time.Time // time of the previous step of this process, or zero
-	refused  bool      // this plane has refused a machine since the last step
+	stepped  time.Time // when this process last ran Step, or zero
+	refused  bool // the plane has rejected a machine because of overload since the last Step
 	empty    bool      // the fleet has no machines
 }
 
@@ -63,14 +64,14 @@ func (r record) pace(interval time.Duration) *machine.Pace {
 	return &machine.Pace{Interval: interval, Longest: r.longest(), Lapsed: r.Lapsed, Spared: r.Spared}
 }
 
-// present returns the cutoff between the machines that are absent and present according to r.
+// present returns the cutoff for presence under r: machines that last checked before the cutoff are absent.
 func (r record) present(f facts) machine.Cutoff {
 	f.policy.Live = new(atomic.Pointer[machine.Pace])
 	f.policy.Live.Store(r.pace(f.interval))
 	return machine.Cutoff{Check: f.policy.PresentSince(f.now, f.epoch).UTC(), At: f.now}
 }
 
-// spare extends r.Spared so that it includes c.
+// spare merges c into r.Spared, the grace period during which machines are not marked absent.
 func (r *record) spare(c machine.Cutoff) {
 	if r.Spared.At.IsZero() || c.Check.Before(r.Spared.Check) {
 		r.Spared.Check = c.Check
@@ -78,7 +79,7 @@ func (r *record) spare(c machine.Cutoff) {
 	r.Spared.At = later(r.Spared.At, c.At)
 }
 
-// after returns the record after one step.
+// after returns the next record, computed from r and the inputs f.
 func (r record) after(f facts) record {
 	r.Sent = slices.Clone(r.Sent)
 	if len(r.Sent) == 0 {
@@ -87,8 +88,8 @@ func (r record) after(f facts) record {
 	silence := f.policy.SilenceAt(r.longest())
 	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
 
-	// Treat a start of the plane like a refused check. Machines then stay present even if the plane stops again
-	// before their next check.
+	// When the plane starts, give machines the same grace period as after overload. They then stay present even
+	// if the plane stops again before their next check.
 	if f.epoch.Opened.After(r.Opened) {
 		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
 			r.Down += max(0, f.epoch.Opened.Sub(up))
@@ -114,10 +115,10 @@ func (r record) after(f facts) record {
 			continue
 		}
 		if s.Ended.IsZero() {
-			s = sent{min(s.Interval, wire.MaxInterval), f.now} // no machine waits longer
+			s = sent{min(s.Interval, wire.MaxInterval), f.now} // machines cap the interval at wire.MaxInterval
 		}
 		since := s.Ended
-		if r.Spared.Check.Before(s.Ended) { // a refused machine may not know the new interval yet
+		if r.Spared.Check.Before(s.Ended) { // a machine whose checks were rejected may still use the old interval
 			since = later(since, r.Spared.At)
 		}
 		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })

@@ -152,8 +152,8 @@ func LooksLikeAddress(name string) bool {
 	return false
 }
 
-// Writer removes addresses from lines and passes the lines to W. It is used for the error log of
-// net/http, which includes client addresses.
+// Writer redacts network addresses from each line before writing it to W. It wraps net/http's error log, which
+// includes client addresses.
 type Writer struct{ W io.Writer }
 
 func (w Writer) Write(p []byte) (int, error) {

@@ -34,8 +34,8 @@ type Board struct {
 	aead  cipher.AEAD
 }
 
-// OpenBoard reads the key in a data directory, and verifies that the other replicas have the same
-// one. The first replica of a plane creates the key.
+// OpenBoard loads the replica encryption key from dir and verifies that the other replicas use the same key.
+// The first replica to start creates the key.
 func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, error) {
 	founded, err := st.Shared(ctx, recordFiles)
 	if err != nil {
@@ -69,7 +69,7 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 	return b, nil
 }
 
-// Key returns a key for one purpose. The key is the same on all replicas.
+// Key derives a key for the given purpose. All replicas derive the same key.
 func (b *Board) Key(purpose string) *[32]byte {
 	h := hmac.New(sha256.New, []byte(b.key.Reveal()))
 	h.Write([]byte(purpose))

@@ -44,8 +44,8 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 	return h.Term
 }
 
-// alive reports whether a process may still be serving. It reloads the status reports, because the process
-// may have started after they were last read.
+// alive reports whether the replica process "holder" may still be running. It reloads the status reports first,
+// because a recently started process is missing from the cached ones.
 func (d *Duty) alive(ctx context.Context, holder string) bool {
 	reports, _, err := d.Member.reports(ctx)
 	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return process(r) == holder && r.State == admin.ReplicaServing })

@@ -41,7 +41,7 @@ type Files struct {
 	Board *Board
 	Dir   string
 	Log   hclog.Logger
-	// Taken is called after the files in Dir were replaced. It can be nil.
+	// Taken, if not nil, is called after the files in Dir have been updated from the database.
 	Taken func()
 
 	mu     sync.Mutex
@@ -89,8 +89,8 @@ func (r *filesRecord) revertedBy(local contents) bool {
 	return false
 }
 
-// precedes reports whether a local certificate or plane.json is older than the current one, judging only by
-// their contents. This matters after a restore, which loses the list of earlier versions.
+// precedes reports whether a local certificate or plane.json is older than the shared copy, based on file
+// contents alone. This is needed because restoring a backup loses the list of earlier versions.
 func precedes(local, current []byte) bool {
 	if a, err := ca.DecodeCert(local); err == nil {
 		b, err := ca.DecodeCert(current)
@@ -111,8 +111,8 @@ func (f *Files) Follow(ctx context.Context) error {
 	return f.compare(ctx, false)
 }
 
-// Offer publishes the local files to all replicas. If the files are outdated, it overwrites them instead.
-// Call it at startup and after a person has changed a file.
+// Offer publishes the local files to all replicas. If the local files are outdated, Offer replaces them with
+// the shared ones instead. Call it at startup and after a person has changed a file.
 func (f *Files) Offer(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -222,7 +222,8 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 	return nil
 }
 
-// Material wraps a material that is stored in the shared files, so that it stays in sync across replicas.
+// Material wraps m, which manages the plane's URL or trust roots, so that its files stay in sync across
+// replicas.
 func (f *Files) Material(m rotation.Material) rotation.Material { return material{m, f} }
 
 type material struct {
@@ -230,7 +231,8 @@ type material struct {
 	files *Files
 }
 
-// Load first updates the local files, so that the rotation engine never adopts an outdated value.
+// Load implements rotation.Material. It syncs the local files from the database first, so that the rotation
+// engine never adopts an outdated value.
 func (m material) Load() (rotation.Holding, *rotation.Holding, func(), error) {
 	if err := m.files.Follow(context.Background()); err != nil {
 		return rotation.Holding{}, nil, nil, err
@@ -247,7 +249,8 @@ func (m material) Follow(ctx context.Context, s rotation.State) error {
 	return err
 }
 
-// Erase also publishes the changed files, so that they are in the database before the rotation ends.
+// Erase implements rotation.Material. After erasing the old version locally, it publishes the changed files, so
+// that they are in the database before the rotation ends.
 func (m material) Erase(keep int64) error {
 	m.files.mu.Lock()
 	defer m.files.mu.Unlock()

@@ -20,9 +20,9 @@ import (
 
 const (
 	roundEvery = time.Second
-	roundGap   = 50 * time.Millisecond // pause between rounds, so strangers cannot flood the store via Refresh
+	roundGap   = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
 	trustFor   = 10 * time.Second      // how long a replica keeps serving after its last successful round
-	listedFor  = time.Hour             // how long the status lists a replica that no longer reports
+	listedFor  = time.Hour // how long planed status lists a replica after its last report
 
 	prefixReplica = "replica/"
 )
@@ -52,14 +52,14 @@ type round struct {
 	err  error
 }
 
-// Join runs the first round. It must be called before all other methods.
+// Join performs the first synchronization with the database. Call it before any other method.
 func (m *Member) Join(ctx context.Context) error {
 	m.kick, m.next = make(chan struct{}, 1), &round{done: make(chan struct{})}
 	m.reported.Store(new(time.Time))
 	return m.round(ctx)
 }
 
-// Run runs rounds until ctx ends.
+// Run periodically synchronizes with the database until ctx is done.
 func (m *Member) Run(ctx context.Context) {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
@@ -68,7 +68,7 @@ func (m *Member) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-sweep.C:
-			m.Board.store.SweepShared(ctx, time.Now()) // after an error, the next sweep does the work
+			m.Board.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
 		case <-m.kick:
 		case <-time.After(roundEvery):
 		}

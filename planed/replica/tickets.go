@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// ticketPeriod is how long one key encrypts new session tickets. It decrypts them for another period.
+// ticketPeriod is how long a key is used to encrypt new TLS session tickets. The key remains valid for
+// decryption for one more period.
 const ticketPeriod = 12 * time.Hour
 
 // Tickets shares TLS session ticket keys, so that a client can resume its session on any replica. The keys
 // are random, and old ones are removed.
 type Tickets struct {
-	keys   tls.Config // holds only the keys
+	keys   tls.Config // used only as a container for the ticket keys
 	period int64
 }
 

@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/planed/store/postgres"
 )
 
-// A PostgreSQL plane is restored to a file, like any other plane. The restore retires the database, which
-// keeps its data, but is never served again. If the restore is interrupted after that step, the plane cannot
-// run until the restore is repeated.
+// A restore always produces a bbolt file, even if the plane was using PostgreSQL. The old database keeps its
+// data, but is marked as retired so that no replica uses it again. If the restore is interrupted after retiring
+// the database, the plane cannot start until the restore is rerun.
 
 // Values of Report.Database.
 const (
@@ -24,8 +24,8 @@ const (
 	DatabaseUnusable = "unusable" // the restore could not retire the database
 )
 
-// retire marks the plane's database, if any, so that no replica uses it. If that fails, replicas may still
-// serve the database, so a person must confirm that it is lost.
+// retire marks the plane's PostgreSQL database, if any, so that replicas stop using it. If marking fails, the
+// database may still be in use, so the restore continues only with --database-lost.
 func (o Options) retire(ctx context.Context, r *Report) error {
 	dsnFile, err := datadir.DSNFile(o.Dir)
 	if dsnFile == "" {

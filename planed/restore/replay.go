@@ -33,7 +33,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 		case e.Seq < c.head.Seq:
 			return nil
 		}
-		c.met = e.Seq == c.head.Seq+1 // a copy can also begin with the first entry after the backup
+		c.met = e.Seq == c.head.Seq+1 // the copy may start right after the backup's last entry
 	}
 	head, err := audit.Next(c.head, e)
 	if err != nil {
@@ -74,8 +74,8 @@ func (p *replay) fate(id string) *fate {
 	return f
 }
 
-// apply replays an entry that deleted, removed, locked, unlocked or transferred something. It also updates the
-// fate of the affected machine.
+// apply replays an audit entry if it records a deletion, removal, lock, unlock or transfer. It also tracks what
+// has happened to each machine since the backup.
 func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	by := machine.By{Actor: e.Actor, Owner: true}
 	kind, name, _ := strings.Cut(e.Subject, ":")
@@ -120,8 +120,8 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 	return nil
 }
 
-// unknown returns nil if err means that a machine is not in the backup or is already deleted
-// there. In both cases, nothing has to be changed.
+// unknown ignores the errors for a machine that is missing from the backup or already deleted, since there is
+// nothing to replay for it. It returns other errors unchanged.
 func (p *replay) unknown(err error) error {
 	var gone *store.GoneError
 	if errors.As(err, &gone) {
@@ -149,9 +149,9 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	}
 	_, err := p.st.ChangePerson(ctx, change)
 	if errors.Is(err, store.ErrOwnsMachines) {
-		// After the backup, the machines were transferred to a person who does not exist in the
-		// backup. In the restored store, the former owner therefore still owns them and cannot be
-		// removed. Locking the former owner has the same effect: nobody can use the name.
+		// The person cannot be removed, because they still own machines in the restored store. (The transfer of
+		// those machines could not be replayed, since the recipient is not in the backup.) Lock the person
+		// instead, which also denies them access.
 		p.not(e, "the person owns machines in the backup and was locked instead")
 		change.Remove, change.Lock, list = false, true, &p.out.Locked
 		_, err = p.st.ChangePerson(ctx, change)
@@ -181,8 +181,8 @@ func ignore(err, what error) error {
 	return err
 }
 
-// name reports the machines that the restored plane may no longer recognize. The list errs on the side of
-// caution: even after several rotations, a machine may still hold a credential that is in the backup.
+// name adds to the report the machines that the restored plane may no longer recognize. Some of them may still
+// be able to reconnect, if they have kept a credential that is in the backup.
 func (p *replay) name(ctx context.Context) error {
 	for _, id := range p.order {
 		f := p.machines[id]
@@ -194,7 +194,7 @@ func (p *replay) name(ctx context.Context) error {
 			return err
 		}
 		lost := Lost{Machine: id}
-		known := 1 // how many rotations since the backup still allow the machine to reconnect
+		known := 1 // the machine can still reconnect after this many rotations
 		if r != nil {
 			lost.Name = r.Name
 			if !r.Credential.Next.IsZero() {

@@ -53,7 +53,7 @@ const FormerFile = "plane.db.before-restore"
 // the backup FILE.
 const SumSuffix = ".sha256"
 
-// Schema names the Report document.
+// Schema is the JSON schema name of Report.
 const Schema = "fleet.plane-restored/v1"
 
 // Report describes what a restore did and what it could not restore.
@@ -62,8 +62,8 @@ type Report struct {
 	BackupAt *wire.Time     `json:"backup_at"` // null if the file does not contain the time
 	AgeS     *float64       `json:"age_s"`
 	Head     wire.AuditHead `json:"audit_head"` // last audit entry in the backup
-	Checked  bool           `json:"checksum"`   // the backup had a checksum file, and it matches
-	// Replayed is null if the person accepted that later deletions are lost.
+	Checked  bool           `json:"checksum"` // the backup was verified against its checksum file
+	// Replayed is null if the restore ran without an audit log (--accept-lost-deletions).
 	Replayed    *Replayed `json:"replayed"`
 	Sessions    int       `json:"void_sessions"`
 	Invitations int       `json:"void_invitations"`
@@ -76,8 +76,8 @@ type Report struct {
 
 // Replayed describes the changes that were applied from the copy of the audit log.
 type Replayed struct {
-	Until      wire.AuditHead `json:"until"` // last entry in the copy; later changes are lost
-	At         *wire.Time     `json:"at"`    // time of the last entry in the copy
+	Until      wire.AuditHead `json:"until"` // last entry replayed; any later changes are lost
+	At         *wire.Time     `json:"at"` // time of the last entry replayed
 	Entries    int            `json:"entries"`
 	Deleted    []string       `json:"deleted"`     // IDs of machines
 	Locked     []string       `json:"locked"`      // names of persons
@@ -85,7 +85,7 @@ type Replayed struct {
 	Keys       []string       `json:"keys"`        // fingerprints of removed keys
 	Tokens     []string       `json:"tokens"`      // names of deleted tokens
 	Lost       []Lost         `json:"lost"`        // machines that may be unable to reconnect
-	NotApplied []NotApplied   `json:"not_applied"` // changes that could not be applied again; a person must check them
+	NotApplied []NotApplied   `json:"not_applied"` // changes that could not be replayed and need manual review
 }
 
 // Lost is a machine that the restored plane may no longer recognize.
@@ -95,7 +95,7 @@ type Lost struct {
 	Why     string `json:"why"`
 }
 
-// NotApplied is an audit entry that could not be applied again.
+// NotApplied is an audit entry that could not be replayed onto the backup.
 type NotApplied struct {
 	Seq     uint64 `json:"seq"`
 	Action  string `json:"action"`
@@ -108,17 +108,17 @@ type Options struct {
 	Dir    string // data directory of the plane, which must be stopped
 	Backup string // backup file
 	Audit  string // copy of the audit log, one JSON entry per line
-	Accept bool   // accept that later deletions are lost; exactly one of Audit and Accept is set
+	Accept bool // restore without replaying an audit log; exactly one of Audit and Accept must be set
 	// DatabaseLost lets the restore continue if it cannot retire the plane's PostgreSQL database.
 	DatabaseLost bool
 	Now          func() time.Time
 }
 
-// actor names the restore in the audit log.
+// actor is the actor name for the audit entries that a restore writes.
 const actor = "local:restore"
 
-// Run restores a backup. If it returns an error, no data is lost. However, it may already have closed
-// the previous database for all replicas.
+// Run restores a backup. If it returns an error, no data is lost. However, a PostgreSQL database may already be
+// marked as retired, in which case the plane cannot start until Run succeeds.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	release, err := datadir.Lock(o.Dir) // detects a running replica, which does not lock plane.db
 	if err != nil {

@@ -21,18 +21,18 @@ const ReplicaLives = 30 * time.Second
 const (
 	reportEvery = 10 * time.Second
 	idleEvery   = reportEvery
-	passFor     = 30 * time.Second // a pass is cancelled after this time
+	passFor     = 30 * time.Second // timeout for one call to Engine.Pass
 )
 
-// Replica is what one running plane reports about itself.
+// Replica is one replica's report on its progress in a rotation.
 type Replica struct {
 	ID       string
 	Kind     string
 	Versions []int64 // accepted versions
 	Run      time.Time
 	Step     string
-	Proved   bool // the plane has verified that it refuses the retired value
-	Erased   bool // its files hold only the target version
+	Proved   bool // the replica has verified that it rejects the retired value
+	Erased   bool // the replica's files contain only the target version
 	At       time.Time
 }
 
@@ -46,7 +46,7 @@ type Tally struct {
 	Last   time.Time // last use of the retiring version by a machine that is not excluded
 }
 
-// Caller sums up the requests to one API path that did not come from known machines.
+// Caller counts the requests to one API path in which an unidentified client used the retiring value.
 type Caller struct {
 	Path string
 	Uses int64 // number of uses of the retiring value
@@ -71,39 +71,37 @@ type Store interface {
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
 	Report(ctx context.Context, r Replica) error
 	Replicas(ctx context.Context, kind string, since time.Time) ([]Replica, error)
-	// Since returns when the store began to count uses. Earlier uses are unknown.
+	// Since returns when the store began tracking uses of the retiring version. Earlier uses are unknown.
 	Since() time.Time
 }
 
-// Material gives an engine access to one kind of material on its own plane. Its
-// methods are called by one goroutine at a time.
+// Material manages this replica's local copy of the value being rotated: the gate token, the URL or the trust
+// roots. Its methods are never called concurrently.
 type Material interface {
-	// Load reads the values on the host of this plane. Nothing changes until the caller calls "hold",
-	// which stores the values for the next call of Apply.
+	// Load reads the local values without activating them. Calling the returned "hold" function makes them
+	// available to the next Apply.
 	Load() (primary Holding, secondary *Holding, hold func(), err error)
 	// Make returns the version and the digest of the new value. A gate token is created if it does not
 	// exist yet; signed material must already exist.
 	Make(version int64) (Holding, error)
-	// Apply makes this plane accept every value that is on its host and that the state
-	// accepts. It returns their versions.
+	// Apply activates the locally held values that the rotation state allows, and returns their versions.
 	Apply(State) (versions []int64)
 	// Prove returns an error unless the retired version is refused.
 	Prove(ctx context.Context, retired int64) error
-	// Erase removes all versions except the given one from the host of this plane.
+	// Erase deletes all locally stored versions except "keep".
 	Erase(keep int64) error
-	// Only reports whether this version is the only one on the host of this plane.
+	// Only reports whether the given version is the only one stored locally.
 	Only(version int64) bool
 }
 
-// Engine rotates one kind of material on this plane. It carries out what the state of
-// the rotation requires.
+// Engine drives the rotation of one kind of material on this replica, following the State in the store.
 type Engine struct {
 	Kind     string
 	Store    Store
 	Material Material
-	Replica  string               // the ID of this plane
-	Flat     func() time.Duration // how long the old version must be unused before it is refused; more than the slowest interval
-	Pause    time.Duration        // time between two passes during a rotation
+	Replica  string // this replica's ID
+	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check interval
+	Pause    time.Duration // delay between calls to Pass while a rotation is running
 	Log      hclog.Logger
 	Now      func() time.Time
 
@@ -124,7 +122,7 @@ type Engine struct {
 // Init prepares the engine. It must be called first.
 func (e *Engine) Init() { e.kick = make(chan struct{}, 1) }
 
-// Kick makes Run start the next pass at once.
+// Kick wakes up Run, so that it calls Pass immediately.
 func (e *Engine) Kick() {
 	select {
 	case e.kick <- struct{}{}:
@@ -132,8 +130,8 @@ func (e *Engine) Kick() {
 	}
 }
 
-// Reload reads the values on the host of this plane and updates the state to match
-// them. If it returns an error, nothing changes.
+// Reload rereads the material from local files and updates the rotation state to match. If it returns an error,
+// nothing changes.
 func (e *Engine) Reload(ctx context.Context) error {
 	e.pass.Lock()
 	defer e.pass.Unlock()
@@ -183,7 +181,7 @@ func (e *Engine) Run(ctx context.Context) {
 		running := e.Pass(ctx)
 		wait := idleEvery
 		if running {
-			wait = max(e.Pause, min(4*time.Since(began), reportEvery)) // counting a large fleet keeps the store busy
+			wait = max(e.Pause, min(4*time.Since(began), reportEvery)) // back off after a slow pass, to limit load on the store
 		} else if e.Problem() != "" {
 			wait = time.Second // the state could not be read
 		}
@@ -196,8 +194,7 @@ func (e *Engine) Run(ctx context.Context) {
 	}
 }
 
-// Pass takes as many steps as are possible now. It returns whether a rotation is
-// running.
+// Pass advances the rotation as far as it currently can. It reports whether a rotation is still running.
 func (e *Engine) Pass(ctx context.Context) (running bool) {
 	e.pass.Lock()
 	defer e.pass.Unlock()
@@ -226,7 +223,7 @@ func (e *Engine) said(err error) {
 	}
 }
 
-// Problem is the error of the last pass, or empty.
+// Problem returns the error message from the last call to Pass, or "" if that call succeeded.
 func (e *Engine) Problem() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -290,9 +287,8 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	return s, moved, nil
 }
 
-// narrow does the part of the narrow step that belongs to this plane: it verifies
-// that the retired value is refused, and later erases it. Apply has already made
-// the plane accept only the target.
+// narrow performs this replica's part of the final rotation step. It verifies that the retired value is
+// rejected, and erases that value once all replicas have verified the same. Apply must already have run.
 func (e *Engine) narrow(ctx context.Context, s State) error {
 	if !e.hasProved(s) {
 		if err := e.Material.Prove(ctx, s.Retiring()); err != nil {
@@ -328,7 +324,7 @@ func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
 	return e.Store.Report(ctx, r)
 }
 
-// facts gathers what the next decision needs.
+// facts collects the inputs for State.Advance.
 func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	f := Facts{Since: e.Store.Since(), Flat: e.Flat()}
 	replicas, err := e.Store.Replicas(ctx, e.Kind, e.Now().Add(-ReplicaLives))
@@ -377,7 +373,7 @@ func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 	return names, nil
 }
 
-// Steer changes the state and starts a pass.
+// Steer applies f to the stored rotation state, and wakes the engine to act on the change.
 func (e *Engine) Steer(ctx context.Context, session secret.Digest, f func(*State) ([]audit.Event, error)) (State, error) {
 	s, err := e.Store.Steer(ctx, e.Kind, session, f)
 	e.Kick()

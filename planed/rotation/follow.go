@@ -17,7 +17,7 @@ type Follower interface {
 	Follow(context.Context, State) error
 }
 
-// Kept returns the values that a host must have: the primary one, and then the secondary one.
+// Kept returns the values that each replica must keep on disk, with the primary value first.
 func (s *State) Kept() []Holding {
 	kept := []Holding{{s.Version, s.Digest}, {s.Second, s.SecondDigest}}
 	if s.Running() {
@@ -28,7 +28,7 @@ func (s *State) Kept() []Holding {
 	})
 }
 
-// position is the part of a state that decides what a replica keeps, accepts and hands out.
+// position is the subset of State that determines which values a replica stores, accepts and distributes.
 type position struct {
 	version, second, high int64
 	step                  string
@@ -94,7 +94,7 @@ func (e *Engine) Withdraw(ctx context.Context) error {
 	return e.Store.Report(ctx, Replica{ID: e.Replica, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaLives)})
 }
 
-// WaitsFor says what the running rotation waits for.
+// WaitsFor describes what is blocking the current rotation, as a phrase that follows "waiting for".
 func (s *State) WaitsFor(f Facts, now time.Time) string {
 	who := "every running plane"
 	if len(f.Late) > 0 {

@@ -16,7 +16,7 @@ import (
 type State struct {
 	Kind    string
 	Version int64         // version in use while no rotation is running, or 0 if there is none yet
-	Digest  secret.Digest // digest of the value of Version
+	Digest  secret.Digest // digest of the value that Version refers to
 	// Second is the version in the secondary file, or 0 if there is none. While no rotation is running,
 	// the plane accepts both Version and Second.
 	Second       int64
@@ -28,8 +28,8 @@ type State struct {
 	Signed Signed
 }
 
-// Signed is a value that a person signed: the bytes of the statement, and the
-// signature. This package does not read the statement.
+// Signed holds a statement that announces a new URL or new trust roots, and a person's signature over it. This
+// package treats the statement as opaque.
 type Signed struct {
 	Statement, Signature string
 }
@@ -50,25 +50,25 @@ type Run struct {
 	FromSigned, ToSigned Signed
 	Step                 string // one of wire's Step constants
 	Back                 bool   // the rotation goes back to From, after an abort or in the second half of a drill
-	Aborted              bool   // a person aborted it
+	Aborted              bool // a person aborted the rotation
 	Drill                bool
-	Until                time.Time // end of the first half of a drill
+	Until                time.Time // for a drill: when to start rolling back
 	By                   string
 	StartedAt            time.Time
 	StepAt               time.Time
 	ProvedAt             time.Time // when every replica had verified that it refuses the retired value
-	EndedAt              time.Time // zero while it runs
+	EndedAt              time.Time // zero while the rotation is running
 	Outcome              string    // after the end: wire.RotationDone, RotationAborted or RotationDrilled
 	Leave                []string
-	// Missed lists who still used the old version after the first half of a drill: the IDs of
-	// machines, and the API paths of requests from unknown callers.
+	// Missed lists the clients that were still using the old version when a drill began to roll back. Each
+	// element is a machine ID or, for unidentified clients, an API path.
 	Missed []string
 }
 
-// MaxNamed is the maximum number of machines and paths in each list of a state.
+// MaxNamed limits the number of machines and API paths in a rotation's lists, such as Run.Missed.
 const MaxNamed = 1000
 
-// Errors of the methods of State.
+// Errors returned by State's methods.
 var (
 	ErrNone      = errors.New("no rotation is running")
 	ErrNarrowing = errors.New("the rotation can no longer be changed: the old version is already refused")
@@ -80,7 +80,7 @@ var (
 	ErrOther     = errors.New("another rotation of this kind is running")
 )
 
-// VersionError is the error for a statement that does not have the next version.
+// VersionError reports that a signed statement's version is not the next one in sequence.
 type VersionError struct{ Has, Next int64 }
 
 func (e *VersionError) Error() string {
@@ -101,10 +101,9 @@ func (s *State) Target() int64 {
 	return s.Run.To
 }
 
-// Moved reports whether a machine that last presented this version has the target value. If a
-// rotation of signed material goes back, the previous value gets another version number.
-// Machines that never stopped using this value still present its old number, and Moved returns true for
-// that number too.
+// Moved reports whether a machine on the given version already has the target value. Two versions can qualify:
+// aborting a rotation of signed material reissues the old value under a new version number, while machines that
+// never switched still report the original number.
 func (s *State) Moved(version int64) bool {
 	if version == s.Target() {
 		return true
@@ -155,8 +154,8 @@ type Holding struct {
 	Digest  secret.Digest
 }
 
-// RetiredError is the error for a version that was retired, or whose number
-// belonged to another value.
+// RetiredError reports that a version cannot be used, because it was retired or its number was already assigned
+// to a different value.
 type RetiredError struct {
 	Kind    string
 	Version int64
@@ -170,9 +169,8 @@ func (e *RetiredError) Error() string {
 	return fmt.Sprintf("version %d of the %s material was retired and is no longer accepted", e.Version, e.Kind)
 }
 
-// Adopt updates the state to match the values on the host of a plane. If the
-// primary version is above High, a person put it there, and it takes effect at
-// once. Every other version must already be in the state. If Adopt returns an
+// Adopt reconciles the state with the values found in the plane's files. A primary version above s.High is a
+// manual replacement and takes effect immediately. Any other version must already be known to the state. On
 // error, the state is unchanged.
 func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]audit.Event, error) {
 	if s.Running() && primary.Version > s.High {
@@ -280,7 +278,7 @@ func (s *State) known(h Holding) error {
 	for _, l := range live {
 		switch {
 		case l.Version != h.Version || l.Version == 0:
-		case l.Digest.IsZero() || l.Digest == h.Digest: // zero: the value does not exist yet
+		case l.Digest.IsZero() || l.Digest == h.Digest: // a zero digest means that the new value has not been recorded yet
 			return nil
 		default:
 			return &RetiredError{s.Kind, h.Version, true}
@@ -297,7 +295,7 @@ func (s *State) Skip(reported int64) { s.High = max(s.High, reported) }
 type Begin struct {
 	By       string
 	Drill    bool
-	Duration time.Duration // duration of the first half of a drill
+	Duration time.Duration // for a drill: how long to run before rolling back
 	// Signing is the new value with its signature. It is nil for the gate token.
 	Signing *Signing
 }
@@ -400,8 +398,8 @@ func (s *State) turn(by string, missed []string, now time.Time) []audit.Event {
 	return []audit.Event{s.event(now, by, "back", detail)}
 }
 
-// Leave excludes the named machines and paths, so that the rotation can narrow
-// without them.
+// Leave excludes the given machines and API paths from the rotation, so that it can retire the old value
+// without waiting for them.
 func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, error) {
 	if !s.Running() {
 		return nil, ErrNone
@@ -441,20 +439,20 @@ func (s *State) Excluded() []string {
 	return s.Run.Leave
 }
 
-// Facts are what Advance needs to know to decide about the next step.
+// Facts holds the observations from which Advance decides whether a rotation can move to its next step.
 type Facts struct {
 	Ready  bool      // every live replica accepts both values
 	Behind int       // machines not yet on the target version, apart from excluded ones
 	Last   time.Time // when the retiring value was last used, if ever; ignores excluded machines and paths
-	Since  time.Time // when the store began to count uses; earlier uses are unknown
+	Since  time.Time // when the store began tracking uses of the retiring value
 	Flat   time.Duration
-	Missed []string // machines and paths that prevent narrowing, at most MaxNamed
+	Missed []string // machines and API paths that still use the old value; at most MaxNamed
 	Proved bool     // every live replica has verified that it refuses the retired value
 	Erased bool     // no live replica has the retired value on its host
 	Late   []string // replicas that hold up the current step; empty if there is only one replica
 }
 
-// Quiet returns the start of the current period without uses of the retiring value.
+// Quiet returns the time since which the retiring value is known to have been unused.
 func (s *State) Quiet(f Facts) time.Time {
 	at := f.Since
 	for _, t := range []time.Time{f.Last, s.Run.StepAt} {
@@ -465,7 +463,7 @@ func (s *State) Quiet(f Facts) time.Time {
 	return at
 }
 
-// Advance takes the next step, if the facts allow it.
+// Advance moves the rotation to its next step if f shows that the current step is complete.
 func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 	if !s.Running() {
 		return nil, false

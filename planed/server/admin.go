@@ -64,7 +64,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	return out, nil
 }
 
-// storeStatus reads what the status needs from the store.
+// storeStatus reads the store statistics, audit head and gate rotation state for Status.
 func (s *Server) storeStatus(ctx context.Context) (st store.Stats, head wire.AuditHead, gate rotation.State, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
