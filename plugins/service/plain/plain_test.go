@@ -70,8 +70,23 @@ func start(t *testing.T, w *world.World) sdk.Status {
 	if err := (Manager{}).Start(ctx, w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
-	return until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateRunning })
+	return untilReady(t, w)
 }
+
+// untilReady waits until the agent runs and has written to the file runs. The status is "running"
+// as soon as the supervisor has forked, which can be before the agent has set its trap.
+func untilReady(t *testing.T, w *world.World) sdk.Status {
+	t.Helper()
+	return until(t, w, func(s sdk.Status) bool {
+		runs, _ := os.ReadFile(filepath.Join(w.Data, "runs"))
+		return s.State == sdk.StateRunning && len(runs) > 0
+	})
+}
+
+// readyAndIdle ends the script of an agent. It writes the file that untilReady waits for.
+const readyAndIdle = `echo >>"$(dirname "$0")/runs"
+while :; do sleep 0.1; done
+`
 
 func until(t *testing.T, w *world.World, ok func(sdk.Status) bool) sdk.Status {
 	t.Helper()
@@ -194,7 +209,7 @@ func TestConcurrentStartsRunOneAgent(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateRunning })
+	untilReady(t, w)
 	if runs, _ := os.ReadFile(filepath.Join(w.Data, "runs")); strings.Count(string(runs), "\n") != 1 {
 		t.Errorf("the agent was started %d times", strings.Count(string(runs), "\n"))
 	}
@@ -202,7 +217,7 @@ func TestConcurrentStartsRunOneAgent(t *testing.T) {
 
 func TestStopKeepsSessions(t *testing.T) { // R34
 	w := newWorld(t, "plain")
-	w.Program(filepath.Join(w.Data, "agentd"), "trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\nwhile :; do sleep 0.1; done\n")
+	w.Program(filepath.Join(w.Data, "agentd"), "trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\n"+readyAndIdle)
 	start(t, w)
 	b, err := os.ReadFile(filepath.Join(w.Data, "session"))
 	if err != nil {
@@ -220,7 +235,7 @@ func TestStopKeepsSessions(t *testing.T) { // R34
 
 func TestStopKillsAgentThatIgnoresSignals(t *testing.T) {
 	w := newWorld(t, "plain")
-	w.Program(filepath.Join(w.Data, "agentd"), "trap '' TERM\nwhile :; do sleep 0.1; done\n")
+	w.Program(filepath.Join(w.Data, "agentd"), "trap '' TERM\n"+readyAndIdle)
 	start(t, w)
 	began := time.Now()
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
