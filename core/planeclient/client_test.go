@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -184,12 +185,10 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 }
 
 func TestUnreachablePlaneNamesCause(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := l.Addr().String()
-	l.Close()
 	c, err := New(Options{URL: "https://" + addr})
 	if err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/lab/loopback"
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
@@ -319,6 +321,16 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 	}
 }
 
+// closedPort returns a port on which nothing listens, and which no other test can take.
+func closedPort(t *testing.T) int {
+	t.Helper()
+	addr, err := port.Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return int(netip.MustParseAddrPort(addr).Port())
+}
+
 func TestConnectionErrorsNameCause(t *testing.T) {
 	o := operator(t, server(t, ""))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -327,12 +339,7 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 	}
 	silent := l.Addr().(*net.TCPAddr).Port // the kernel accepts connections, but nothing answers
 	defer l.Close()
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	refused := closed.Addr().(*net.TCPAddr).Port
-	closed.Close()
+	refused := closedPort(t)
 	wrongKey := filepath.Join(t.TempDir(), "none")
 	for name, c := range map[string]struct {
 		change func(*sshconfig.Config)

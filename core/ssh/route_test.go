@@ -305,12 +305,7 @@ func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 		t.Fatal(string(out))
 	}
 	first, second := sshServer(t, ""), sshServer(t, "AllowTcpForwarding no")
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	port := closed.Addr().(*net.TCPAddr).Port
-	closed.Close()
+	port := closedPort(t)
 	for what, c := range map[string]struct {
 		change      func(*sshconfig.Chain)
 		words, hint string

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"fleet.example/fleet/contrib/lab/loopback"
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
@@ -194,12 +196,11 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 	o, hops := newOperator(t, good, closed)
 	stranger := hops[1]
 	stranger.User = "nobody"
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	nowhere := sdk.Hop{ID: "target", Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, User: "x"}
-	l.Close()
+	nowhere := sdk.Hop{ID: "target", Host: "127.0.0.1", Port: int(netip.MustParseAddrPort(addr).Port()), User: "x"}
 	for what, c := range map[string]struct {
 		jumps  []sdk.Hop
 		at     sdk.Hop
