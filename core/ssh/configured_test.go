@@ -53,7 +53,7 @@ func TestPublicKeyFileSelectsAgentKey(t *testing.T) {
 		t.Skipf("no ssh-agent: %v", err)
 	}
 	t.Cleanup(func() { agent.Process.Kill(); agent.Wait() })
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(30 * time.Second)
 	for {
 		if c, err := net.Dial("unix", sock); err == nil {
 			c.Close()

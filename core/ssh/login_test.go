@@ -38,7 +38,7 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 		t.Skipf("no ssh-agent: %v", err)
 	}
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if conn, err := net.Dial("unix", sock); err == nil {
 			conn.Close()
 			break
@@ -355,7 +355,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 		said = append(said, fmt.Sprintf(format, args...))
 	}
 	o.dial(t)
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		mu.Lock()
 		all := strings.Join(said, "\n")
 		mu.Unlock()

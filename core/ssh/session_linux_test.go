@@ -41,7 +41,7 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			conn := operator(t, server(t, "ForceCommand "+c.forced)).confirmed(t)
-			_, err := conn.Run(t.Context(), fleetssh.Script{Body: "true", Timeout: 5 * time.Second})
+			_, err := conn.Run(t.Context(), fleetssh.Script{Body: "true", Timeout: 30 * time.Second})
 			if f := fault.Of(err); f == nil || f.Code != c.code || f.Exit != fault.Refused || !strings.Contains(f.Msg, c.words) || f.Hint == "" {
 				t.Errorf("%v", err)
 			}

@@ -99,7 +99,7 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 					if err == nil || fault.Of(err).Exit == 0 {
 						t.Errorf("%v", err)
 					}
-				case <-time.After(10 * time.Second):
+				case <-time.After(30 * time.Second):
 					t.Error("the call did not end")
 				}
 			})

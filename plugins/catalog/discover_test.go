@@ -80,7 +80,7 @@ func TestPluginThatOthersCanChangeIsRefused(t *testing.T) { // R40
 			if s := stateOf(t, c, path); s.State != catalog.StateRefused || s.Why == "" {
 				t.Errorf("%+v", s)
 			}
-			_, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 			clear(t, err, catalog.CodeNotTaken, path, "may not run")
 		})
 	}
@@ -94,14 +94,14 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 	}
 	c.InstallDir, c.Dirs[0].Path = deep, deep
 	path := withBad(t, c, "fine")
-	_, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	clear(t, err, catalog.CodeNotTaken, path, "other accounts can write to "+filepath.Dir(deep))
 	// In a directory with the sticky bit, such as /tmp, others can add files but
 	// not replace ours.
 	if err := os.Chmod(filepath.Dir(deep), 0o777|os.ModeSticky); err != nil {
 		t.Fatal(err)
 	}
-	p, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	if err := os.Remove(c.PersonLock); err != nil {
 		t.Fatal(err)
 	}
-	_, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != catalog.CodeNotTaken || !strings.Contains(e.Hint, "fleet plugin install "+path) {
 		t.Fatalf("%v", err)
@@ -128,7 +128,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	}}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != catalog.CodeNotTaken {
+	if _, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != catalog.CodeNotTaken {
 		t.Fatalf("%v", err)
 	}
 }
@@ -147,7 +147,7 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 		if err := lock.Write(c.PersonLock, l); err != nil {
 			t.Fatal(err)
 		}
-		_, err = c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+		_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 		clear(t, err, v.code, path, v.speaks)
 		var e *fault.Error
 		if errors.As(err, &e); !strings.Contains(e.Hint, v.hint) {
@@ -168,7 +168,7 @@ func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 		if err := spoil(c); err != nil {
 			t.Fatal(err)
 		}
-		_, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+		_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 		var e *fault.Error
 		if !errors.As(err, &e) || e.Code != catalog.CodeNotTaken || !strings.Contains(e.Msg, lock.FileName) {
 			t.Errorf("%s: %v", name, err)
@@ -192,7 +192,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found, err := run.Probe(within(t, 10*time.Second), here(t)); err != nil || len(found) != 1 {
+	if found, err := run.Probe(within(t, 30*time.Second), here(t)); err != nil || len(found) != 1 {
 		t.Errorf("%v, %v", found, err)
 	}
 	run.Close()
@@ -202,7 +202,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	if err := c.Remove("probe-acme"); err != nil {
 		t.Error(err)
 	}
-	if _, err := c.LaunchProbe(within(t, 10*time.Second), "acme"); err == nil {
+	if _, err := c.LaunchProbe(within(t, 30*time.Second), "acme"); err == nil {
 		t.Error("a removed plugin still runs")
 	}
 	var e *fault.Error

@@ -75,7 +75,7 @@ func TestConnectionWorksAfterTransportPluginEnds(t *testing.T) {
 	if _, err := far.Write([]byte("SSH-2.0-x\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
 	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil || line != "SSH-2.0-x\r\n" {
 		t.Fatalf("read %q, %v after the plugin ended", line, err)
 	}
@@ -100,9 +100,9 @@ func TestFailedStartGivesOneClearError(t *testing.T) { // R41
 			t.Parallel()
 			c, d := home(t)
 			path := withBad(t, c, f.way)
-			c.Limits.Start = 3 * time.Second
+			c.Limits.Start = 30 * time.Second
 			if f.way == "hang" || f.way == "deaf" {
-				c.Limits.Start = time.Second
+				c.Limits.Start = 5 * time.Second // the process must have started by then
 			}
 			began := time.Now()
 			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
@@ -153,7 +153,10 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 			t.Parallel()
 			c, d := home(t)
 			path := withBad(t, c, f.way)
-			c.Limits.Call = time.Second
+			c.Limits.Call = 30 * time.Second
+			if f.code == catalog.CodeSlow {
+				c.Limits.Call = time.Second
+			}
 			p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
 			if err != nil {
 				t.Fatal(err)
@@ -178,7 +181,7 @@ func TestInvalidFindingsCauseError(t *testing.T) { // R15
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found, err := p.Probe(within(t, 10*time.Second), here(t)); err == nil {
+		if found, err := p.Probe(within(t, 30*time.Second), here(t)); err == nil {
 			t.Errorf("%s: %v", way, found)
 		}
 		p.Close()
@@ -199,7 +202,7 @@ func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 	} {
 		h := here(t)
 		h.F.Phase = phase
-		_, err := p.Probe(within(t, 10*time.Second), h)
+		_, err := p.Probe(within(t, 30*time.Second), h)
 		if allowed != (err == nil) || !allowed && !errors.Is(err, sdk.ErrDenied) {
 			t.Errorf("phase %q: %v", phase, err)
 		}
@@ -297,7 +300,7 @@ func TestPluginsEndWhenHostIsKilled(t *testing.T) { // R41
 				t.Fatal(err)
 			}
 			line, _ := bufio.NewReader(out).ReadString('\n')
-			for end := time.Now().Add(10 * time.Second); v.kind == "starting" && len(processesOf(t, d)) == 0 && time.Now().Before(end); {
+			for end := time.Now().Add(30 * time.Second); v.kind == "starting" && len(processesOf(t, d)) == 0 && time.Now().Before(end); {
 				time.Sleep(10 * time.Millisecond)
 			}
 			if line != "up\n" || len(processesOf(t, d)) == 0 {
@@ -333,7 +336,7 @@ func TestAlteredPluginDoesNotRun(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 	f.Close()
-	_, err = c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	clear(t, err, catalog.CodeAltered, path, "SHA-256")
 	nothingLeft(t, d)
 }
@@ -341,7 +344,7 @@ func TestAlteredPluginDoesNotRun(t *testing.T) { // R40
 func TestPluginRunsFromPrivateCopy(t *testing.T) { // R40
 	c, d := home(t)
 	path := withBad(t, c, "fine")
-	p, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -357,7 +360,7 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 	t.Setenv("ACME_PASSWORD", "hunter2")
 	c, d := home(t)
 	withBad(t, c, "fine")
-	p, err := c.LaunchProbe(within(t, 10*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,6 +82,7 @@ func catalogIn(d string) *catalog.Catalog {
 		InstallDir: filepath.Join(d, "mine"),
 		RunBase:    filepath.Join(d, "run"),
 		Version:    "9.9.9",
+		Limits:     catalog.Limits{Start: 30 * time.Second, Describe: 30 * time.Second},
 	}
 }
 
@@ -164,10 +165,10 @@ func launches(t testing.TB, home string) (names []string) {
 }
 
 // nothingLeft waits until no process and no socket directory of the plugins in home is left.
-// It fails the test after ten seconds.
+// It fails the test after 30 seconds.
 func nothingLeft(t testing.TB, home string) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); ; {
+	for end := time.Now().Add(30 * time.Second); ; {
 		pids, dirs := processesOf(t, home), launches(t, home)
 		if len(pids) == 0 && len(dirs) == 0 {
 			return

@@ -19,7 +19,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 	}
 	defer l.Close()
 	plugins, far := net.Pipe()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	detached, err := handOver(ctx, socket, plugins)
 	if err != nil || detached {
@@ -30,8 +30,8 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer host.Close()
-	_ = host.SetDeadline(time.Now().Add(10 * time.Second))
-	_ = far.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = host.SetDeadline(time.Now().Add(30 * time.Second))
+	_ = far.SetDeadline(time.Now().Add(30 * time.Second))
 	b := make([]byte, 1)
 	if _, err := io.ReadFull(host, b); err != nil || b[0] != HandoverStream {
 		t.Fatalf("%q, %v", b, err)

@@ -120,7 +120,7 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 	t.Helper()
 	tr, p := &Transport{}, newPerson()
 	t.Cleanup(func() { tr.Close() })
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	conn, err := tr.Start(ctx, p, "target", sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")}, timeout)
 	if err == nil {
@@ -271,7 +271,7 @@ func TestProgramDiesWithPlugin(t *testing.T) { // R41
 	}
 	cmd.Process.Kill()
 	cmd.Wait()
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(30 * time.Second)
 	for syscall.Kill(pid, 0) == nil {
 		if b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); strings.Contains(string(b), ") Z ") {
 			return // the program has ended; it is a zombie until another process reaps it

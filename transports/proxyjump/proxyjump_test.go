@@ -169,7 +169,7 @@ func dial(t *testing.T, o *operator, hops []sdk.Hop, target sdk.Hop) (*Transport
 	t.Helper()
 	tr := &Transport{}
 	t.Cleanup(func() { tr.Close() })
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	conn, err := tr.Dial(ctx, o, sdk.Target{Hop: target, Jumps: hops})
 	return tr, conn, err

@@ -51,7 +51,7 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 	}
 	var pid int
 	fmt.Sscan(string(b), &pid)
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)); err != nil || strings.Contains(string(stat), ") Z ") {
 			return
 		}

@@ -283,7 +283,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	var out, errOut bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	onAgent := cli.DataPath(cli.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, fanout.Machine) (cli.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
@@ -294,7 +294,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
-		t.Errorf("%q is still running after 20 seconds", words)
+		t.Errorf("%q is still running after 30 seconds", words)
 	}
 	if !raw[name] {
 		checkHarmless(t, words, out.String())

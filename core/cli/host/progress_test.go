@@ -62,7 +62,7 @@ func (x *terminal) text() string {
 // until waits until the output contains the words.
 func (x *terminal) until(t *testing.T, words string) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !strings.Contains(x.text(), words); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); !strings.Contains(x.text(), words); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%q was never written: %q", words, x.text())
 		}

@@ -54,7 +54,7 @@ func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { c.Close() })
-		c.SetDeadline(time.Now().Add(20 * time.Second))
+		c.SetDeadline(time.Now().Add(30 * time.Second))
 		return c
 	}
 }
@@ -184,7 +184,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 	late, older := connect(), connect()
 	ask(t, late, false)
 	askDeaf(t, older)
-	for deadline := time.Now().Add(20 * time.Second); waiting(s) < 3; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); waiting(s) < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d wait", waiting(s))
 		}

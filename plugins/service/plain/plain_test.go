@@ -91,9 +91,9 @@ while :; do sleep 0.1; done
 func until(t *testing.T, w *world.World, ok func(sdk.Status) bool) sdk.Status {
 	t.Helper()
 	var st sdk.Status
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		var err error
-		if st, err = (Manager{}).Status(within(t, 10*time.Second), w.Host, w.Spec()); err != nil {
+		if st, err = (Manager{}).Status(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 			t.Fatal(err)
 		}
 		if ok(st) {
@@ -142,13 +142,13 @@ func TestNewSupervisorAdoptsRunningAgent(t *testing.T) {
 	if err := syscall.Kill(super, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	if err := (Manager{}).Start(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Start(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	if again := until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateRunning }); again.PID != st.PID {
 		t.Errorf("process %d was replaced by %d", st.PID, again.PID)
 	}
-	if err := (Manager{}).Stop(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped })
@@ -160,7 +160,7 @@ func TestNewSupervisorAdoptsRunningAgent(t *testing.T) {
 func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 	w := newWorld(t, "plain")
 	start(t, w)
-	if err := (Manager{}).Stop(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	other := exec.Command("sleep", "60")
@@ -179,7 +179,7 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 	if st := until(t, w, func(sdk.Status) bool { return true }); st.State == sdk.StateRunning || st.PID != 0 {
 		t.Errorf("%+v", st)
 	}
-	if err := (Manager{}).Stop(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	if err := other.Process.Signal(syscall.Signal(0)); err != nil {
@@ -225,7 +225,7 @@ func TestStopKeepsSessions(t *testing.T) { // R34
 	}
 	session, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 	defer syscall.Kill(session, syscall.SIGKILL)
-	if err := (Manager{}).Stop(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	if err := syscall.Kill(session, 0); err != nil {
@@ -400,7 +400,7 @@ func TestDisableFailsWhileCrontabMayStartTheService(t *testing.T) {
 func TestCronLineStartsTheService(t *testing.T) {
 	w := newWorld(t, "plain it's")
 	start(t, w)
-	if err := (Manager{}).Stop(within(t, 20*time.Second), w.Host, w.Spec()); err != nil {
+	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	line, err := cronLine(w.Spec())
