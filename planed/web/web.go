@@ -356,8 +356,8 @@ func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v visitor) {
 	p.show(w, http.StatusOK, page{Title: "Signed out", Form: "how", Message: "You are signed out."})
 }
 
-// setCookie sets a cookie. Browsers send it only to this host, and only with requests from its own
-// pages. A life of 0 deletes the cookie.
+// setCookie sets a cookie that browsers send only to this host, and never with cross-site requests. If "life" is
+// 0, it deletes the cookie.
 func (p *Pages) setCookie(w http.ResponseWriter, name, value string, life time.Duration) {
 	c := &http.Cookie{Name: name, Value: value, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode, MaxAge: int(life / time.Second)}
 	if life == 0 {

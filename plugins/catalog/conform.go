@@ -41,8 +41,7 @@ type Ground struct {
 	// both are nil, the test changes nothing on the machine.
 	Service func(ctx context.Context) (conformance.ServiceEnv, error)
 	Clean   func(ctx context.Context) error
-	// Hops starts jump hosts on this machine, and returns them with a TransportHost that
-	// knows their keys. If it is nil, the checks that need jump hosts are skipped.
+	// Hops starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
 	Hops func() (Hops, error)
 	// Relay returns a shell command that connects its standard input and output to
 	// an address. If it is nil, the checks that need a ProxyCommand are skipped.
@@ -134,7 +133,7 @@ func (c *Catalog) tryOut(ctx context.Context, f Found, g Ground, add func(...con
 	return s.endsByItself, nil
 }
 
-// Hops are running jump hosts, and the TransportHost that knows their keys.
+// Hops is a set of running jump hosts, together with a TransportHost that trusts their host keys.
 type Hops interface {
 	sdk.TransportHost
 	conformance.Hops
@@ -202,8 +201,7 @@ func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(
 	return func() error { return errors.Join(t.endsByItself(), done()) }, nil
 }
 
-// completed is a transport that adds jump hosts or a ProxyCommand to every target that has
-// neither.
+// completed wraps a transport under test. It adds jump hosts or a ProxyCommand to any target that has neither.
 type completed struct {
 	dialer
 	complete func(*sdk.Target)

@@ -36,8 +36,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 	}()
 	_, detached, err = sdk.RemoteDial(ctx, t, target, socket)
 	if err == nil {
-		// The plugin passes the connection before it answers RemoteDial, so takeOver needs no
-		// long wait.
+		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
 		_ = l.SetDeadline(time.Now().Add(time.Second))
 	} else {
 		l.Close()

@@ -45,7 +45,7 @@ func (c *Catalog) log() hclog.Logger {
 	return c.Log
 }
 
-// Environment determines where a person's plugins are.
+// Environment holds the values from which ForPerson derives the plugin directories.
 type Environment struct {
 	Getenv     func(string) string
 	Executable string // absolute path of the running program
@@ -88,7 +88,7 @@ func besideExecutable(executable string) Dir {
 	return Dir{Path: filepath.Dir(executable), Source: "beside the executable", Own: true}
 }
 
-// States of a searched path.
+// The possible outcomes for a directory or file that Discover looks at.
 const (
 	StateTaken    = "taken"    // fleet runs this plugin when it needs one with this name
 	StateShadowed = "shadowed" // another plugin with the same name has precedence
@@ -105,7 +105,7 @@ type Found struct {
 	Path  string
 	State string // taken | shadowed | refused
 	Why   string
-	Own   bool       // it is one of fleet's own plugins
+	Own   bool       // the plugin ships with fleet
 	Entry lock.Entry // the entry for this file in plugins.lock; zero if there is none
 
 	code string // error code if the file was refused

@@ -11,10 +11,10 @@
 //   - Nothing hangs. Starting, calling and stopping a plugin all have deadlines. Stopping a plugin kills its
 //     process group. A child process that left the group can keep the plugin's pipes open, but the package does
 //     not wait for them to close (R41).
-//   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A plugin that uses the SDK
-//     then removes its socket directory and kills its process group. On Linux, the kernel also sends SIGTERM to the
-//     plugin when the thread that started it dies. This also ends a plugin that is still starting. If a directory
-//     is left behind anyway, no process holds its lock, and the next start of any plugin removes the directory.
+//   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A plugin that uses the
+//     SDK then removes its socket directory and kills its process group. On Linux, the kernel also sends SIGTERM
+//     to the plugin when the thread that started it dies. This also ends a plugin that is still starting. Any
+//     directory that still remains is removed the next time a plugin starts.
 //   - A failure causes one error. The error names the plugin's file and version, fleet's
 //     version, and what to upgrade. A plugin is never restarted automatically.
 //

@@ -76,7 +76,7 @@ type Process struct {
 
 	mu     sync.Mutex
 	proc   *process // nil until go-plugin calls runner
-	killed bool     // kill was called, so runner must not return a process
+	killed bool     // set by kill(); prevents runner() from creating a process afterwards
 
 	closeOnce sync.Once
 	closeErr  error
@@ -281,8 +281,8 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	return nil, sdk.Attach(ctx, cc, id)
 }
 
-// deadlineSlack is how close to its deadline a cancelled call is reported as a timeout. It is needed because a
-// plugin may notice the deadline slightly before this process does.
+// deadlineSlack allows for a plugin noticing a deadline slightly before this process does. A call that is
+// cancelled within deadlineSlack of its deadline is reported as a timeout.
 const deadlineSlack = 250 * time.Millisecond
 
 // NewStream returns an error, because the plugin protocols contain no streaming calls.
@@ -323,7 +323,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 	return err
 }
 
-// Description returns the plugin's description from the lock.
+// Description returns the plugin's description from the lock file.
 func (p *Process) Description() sdk.Description { return p.found.Entry.Description }
 
 func (p *Process) kill() {

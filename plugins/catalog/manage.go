@@ -325,7 +325,7 @@ func (c *Catalog) Remove(what string) error {
 func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
 	guard := c.PersonLock + ".lock"
 	if c.public {
-		guard = "/var/run/fleet-plugins.lock" // only root can open it, and it is gone after a reboot
+		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
 	}
 	unlock, err := flock(guard, 10*time.Second)
 	if err != nil {

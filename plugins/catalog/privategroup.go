@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// privateGroup reports whether the account is the only member of a group. Many systems give each account its
-// own group and the umask 002, so that this group can write to everything in the home directory. Groups that
+// privateGroup reports whether the account is the only member of a group. Many systems give each account its own
+// group and the umask 002, which makes files group-writable without exposing them to other accounts. Groups that
 // are missing from /etc/group, such as LDAP groups, are never considered private.
 func privateGroup(gid uint32) bool {
 	passwd, err := os.ReadFile("/etc/passwd")

@@ -16,7 +16,7 @@ const (
 	CodeTooNew     = "plugin_too_new"
 	CodeSlow       = "plugin_slow"
 	CodeCrashed    = "plugin_crashed"
-	CodeGarbled    = "plugin_garbled" // its output is not the plugin protocol
+	CodeGarbled    = "plugin_garbled" // the plugin's output does not follow the protocol
 	CodeNotStarted = "plugin_not_started"
 )
 

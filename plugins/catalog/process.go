@@ -36,7 +36,7 @@ type process struct {
 
 	wrote atomic.Int64 // bytes read from standard output
 
-	silent   chan struct{} // closed after standard error was read to its end
+	silent   chan struct{} // closed when standard error reaches EOF
 	silenced sync.Once
 }
 
@@ -143,7 +143,7 @@ func (p *process) Wait(ctx context.Context) error {
 	}
 }
 
-// Kill kills the process group. If the process is still starting, Start does so as soon as the process exists.
+// Kill kills the process group. If the process is still starting, Start kills it as soon as it exists.
 func (p *process) Kill(context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dieWithParent makes the kernel signal a plugin when its host dies, in case the plugin does not watch its
-// pipe. The signal is SIGTERM and not SIGKILL, so that a plugin built with the SDK can remove its sockets.
+// dieWithParent makes the kernel signal a plugin when the parent process dies, in case the plugin does not
+// notice that its standard input has closed. The signal is SIGTERM and not SIGKILL, so that a plugin built with
+// the SDK can remove its sockets.
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGTERM }
 
 // awaitExit waits until the process has exited, without reaping it. It returns false if the

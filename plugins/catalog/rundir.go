@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// longestBase is the maximum length of a base directory's path, in bytes. The path of a
-// socket below the base directory must fit into sun_path, which holds 103 bytes on darwin.
+// longestBase limits the path length of Catalog.RunBase, in bytes. Socket paths under that directory must fit in
+// sun_path, which holds 103 bytes on darwin.
 const longestBase = 40
 
 // runDir is the directory for the sockets of one running plugin. The host process holds a
@@ -116,8 +116,8 @@ func onlyOursDir(dir string) error {
 	return nil
 }
 
-// sweepRunDirs removes the directories of dead host processes. A directory without a lock
-// file is still being created, so it is not removed.
+// sweepRunDirs removes the run directories whose host process has died. It skips directories that have no lock
+// file, because they are still being created.
 func sweepRunDirs(base string) {
 	entries, err := os.ReadDir(base)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // SystemDir holds the vendor plugins that root has installed for all users.
 const SystemDir = "/usr/lib/fleet/plugins"
 
-// vendorsLock is the lock file for system-wide vendor plugins. It applies only to the directory that contains
-// it. It is separate from plugins.lock, because upgrading fleet replaces that file.
+// vendorsLock is the name of the lock file that lists the vendor plugins in a system-wide directory. They cannot
+// be listed in plugins.lock, which every fleet upgrade replaces.
 const vendorsLock = "vendors.lock"
 
 // ForSystem returns a catalog that installs and removes plugins for all users. dir is usually SystemDir. The
@@ -40,8 +40,8 @@ func readOurLock(path string) (lock.Lock, error) {
 	return lock.Read(path)
 }
 
-// makeDir creates a directory and its parents. In a catalog for all users, everybody can read the new
-// directories, whatever the umask is.
+// makeDir creates a directory and its parents. For a system-wide catalog, it makes them world-readable
+// regardless of the umask.
 func (c *Catalog) makeDir(dir string) error {
 	if _, err := os.Stat(dir); !c.public || !errors.Is(err, fs.ErrNotExist) {
 		return os.MkdirAll(dir, 0o700)

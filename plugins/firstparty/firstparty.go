@@ -96,7 +96,7 @@ func list(w io.Writer, plugins []sdk.Plugin) error {
 
 // Lock creates a link to dir/fleet-plugins for each plugin, and writes dir/plugins.lock. If `want` is not nil,
 // Lock includes only the plugins that want() accepts. Lock does not run dir/fleet-plugins, which may have been
-// built for another system. It uses the descriptions in the running program instead.
+// built for another system. The plugin descriptions come from the running program instead.
 func Lock(dir, version string, want func(sdk.Description) bool) error {
 	sum, err := hashFile(filepath.Join(dir, BinaryName))
 	if err != nil {

@@ -3,10 +3,9 @@
 // document that it prints. The agent itself therefore needs no gRPC, and a faulty
 // probe cannot harm it.
 //
-// The program runs only plugins in the directory of its own executable, and only if
-// plugins.lock in that directory lists them. It runs one probe after another. Each probe has
-// a deadline, and there is another deadline for all probes together. A probe that fails is
-// reported and does not stop the others.
+// The program runs only plugins that are next to its own executable and are listed in the plugins.lock there. It
+// runs one probe after another. Each probe has a deadline, and there is another deadline for all probes
+// together. A probe that fails is reported and does not stop the others.
 //
 // The package must know nothing about the plane, credentials or sessions.
 package probehost
@@ -116,10 +115,9 @@ var formerNeeds = map[string][]string{
 	"plain":   {sdk.NeedBackground, sdk.NeedCrontab},
 }
 
-// gather collects the facts for the probes from the system and from the documents in the data
-// directory. A missing document is ignored. An unreadable document is an error, because the
-// probes would otherwise overlook problems. The second result is the agent's runtime
-// directory, or "" if it does not exist.
+// gather builds the sdk.Facts that the probes receive. It queries the system and reads the JSON documents in the
+// data directory. A missing document is ignored. An unreadable document is an error, because the probes would
+// otherwise overlook problems. The second result is the agent's runtime directory, or "" if it does not exist.
 func gather(data string) (sdk.Facts, string, error) {
 	f, err := localhost.Gather()
 	if err != nil {
@@ -176,8 +174,8 @@ func read(path, want string, schema *string, v any) error {
 	return nil
 }
 
-// Findings runs every probe of the catalog once. If a probe cannot run, the result contains the
-// reason, because a machine must not look ready if one of its probes did not run.
+// Findings runs every probe in the catalog once. If a probe cannot run, the result contains the reason, because
+// a machine must not look ready if one of its probes did not run.
 func Findings(ctx context.Context, c *catalog.Catalog, h sdk.Host, each time.Duration) (wire.Findings, error) {
 	doc := wire.Findings{Schema: wire.SchemaFindings, Probes: []wire.ProbeFindings{}}
 	found, _, err := c.Discover()

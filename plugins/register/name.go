@@ -14,11 +14,10 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Hosts that share a home also share the directories that hold service files. An installation must never
-// write or remove another installation's service files. The first installation in a home calls its service
-// serviceName. Each later one appends the name of its data directory. An install creates its installation ID
-// before it looks for other installations, so two concurrent installs cannot both conclude that they came
-// first.
+// Hosts that share a home directory also share their service files, so each installation needs its own service
+// name. The first installation uses serviceName. Later ones append the name of their data directory. An install
+// creates its installation ID before it looks for other installations, so two concurrent installs cannot both
+// conclude that they came first.
 
 // Systemd is the name of the plugin for systemd.
 const Systemd = "systemd"
@@ -33,9 +32,9 @@ func RecordedName(data string, rec *wire.ServiceRecord) string {
 	return serviceName
 }
 
-// othersScript prints the names of the other installations that share a parent directory with the data
-// directory $1. It exits with unitTaken if an installation under a different XDG_DATA_HOME already uses the
-// default unit name. $2 is the home directory.
+// othersScript lists the other installations whose data directories are siblings of $1. $2 is the home
+// directory. The script exits with status unitTaken if an installation under a different XDG_DATA_HOME already
+// uses the default unit name.
 const othersScript = place.UnitData + `
 d=$(unit_data "$2/.config/systemd/user/` + serviceName + `.service")
 [ "${d%/*}" = "${1%/*}" ] || [ ! -O "$d/installation" ] || [ "$(cat "$d/installation")" = "$(cat "$1/installation")" ] || exit 90
@@ -56,7 +55,7 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	}
 	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data, facts.Home}})
 	if err != nil {
-		return fmt.Errorf("cannot look for other installations in the home: %w", err)
+		return fmt.Errorf("cannot look for other installations in the home directory: %w", err)
 	}
 	if others.Exit == unitTaken && s.Manager.Description().Name == Systemd {
 		s.Spec.Name = hostServiceName(data)
@@ -68,8 +67,8 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if own, err := s.ownsFiles(ctx, h); own || err != nil {
 		return err
 	}
-	// Older versions of fleet gave every service the same name, so the agent may still be running under that
-	// name. The stop affects only this host.
+	// Stop any agent that still runs under the default name, which older versions of fleet used for every
+	// service. Other hosts that share the home directory are not affected.
 	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
 		return err
 	}

@@ -173,12 +173,12 @@ func register(ctx context.Context, s *Service) (wire.Registered, error) {
 	case r.Before.State != sdk.StateRunning:
 		s.Start(ctx)
 	case r.Changed:
-		s.attempt(ctx, s.Manager.Restart) // its error matters only if the service does not run afterwards
+		s.attempt(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
 	}
 	return doc, s.AwaitRunning(ctx)
 }
 
-// latched reports whether the latch exists, which means that a person stopped the agent.
+// latched reports whether a person has stopped the agent, that is, whether the latch file exists.
 func latched(latch string) (bool, error) {
 	_, err := os.Lstat(latch)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -190,7 +190,7 @@ func latched(latch string) (bool, error) {
 	return true, nil
 }
 
-// write replaces a file completely, or leaves it unchanged after an error.
+// write replaces a file atomically.
 func write(_ context.Context, f sdk.File) (changed bool, err error) {
 	if f.Owner == "root" && os.Geteuid() != 0 {
 		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)

@@ -31,8 +31,8 @@ func Spec(d place.Dirs, scope, account string) sdk.Spec {
 		Latch: path.Join(d.Data, place.LatchFile), StartTimeout: startTimeout, StopTimeout: stopTimeout}
 }
 
-// record describes how a service manager registered the service. Register writes it to
-// the data directory, where agentd and its probes read it.
+// record builds the service record, which says how the service was registered. Register saves the record in the
+// data directory for agentd and its probes.
 func record(s sdk.Spec, manager sdk.Description, found sdk.Detection, r sdk.Rendered) wire.ServiceRecord {
 	needs := append([]string{}, manager.Needs...)
 	if found.Linger {

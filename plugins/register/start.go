@@ -22,8 +22,8 @@ const (
 	logTimeout = 10 * time.Second
 )
 
-// MakeLogDir creates the directory of the service's log file. A service manager opens that file before
-// agentd runs for the first time.
+// MakeLogDir creates the service's log directory. agentd cannot do this itself, because the service manager
+// opens the log file before it starts agentd.
 func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"mkdir", "-p", "-m", "700", path.Dir(s.LogFile)}})
 	if err == nil && r.Exit != 0 {
@@ -35,8 +35,8 @@ func MakeLogDir(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return nil
 }
 
-// Start starts the service. Only AwaitRunning can tell whether that has worked, so Start saves any error and
-// the service manager's output for Failure to report.
+// Start asks the service manager to start the service. Call AwaitRunning to learn whether it started. Start
+// saves any error and output, so that Failure can report them.
 func (s *Service) Start(ctx context.Context) { s.attempt(ctx, s.Manager.Start) }
 
 // Restart restarts the service. Unlike Start, it returns any error at once, because AwaitRunning could mistake
@@ -73,8 +73,8 @@ func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host
 	return err
 }
 
-// overheard is a Host that records the most recent command output, because a plugin may leave that output out
-// of its error.
+// overheard is a Host that records what the last command printed, because a plugin's error may not include that
+// text.
 type overheard struct {
 	sdk.Host
 	mu      sync.Mutex

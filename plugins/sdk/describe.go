@@ -45,9 +45,9 @@ type Description struct {
 	// Targets lists the systems that the plugin supports, such as linux or
 	// darwin/arm64. Empty means all.
 	Targets []string `json:"targets"`
-	// Commands lists the read-only commands that the plugin can run through Host.Run before a
-	// person has confirmed the machine's host key. Each command is a list of the program and
-	// its arguments. An argument that ends in * allows every argument with this prefix.
+	// Commands lists the read-only commands that the plugin can run through Host.Run before a person has
+	// confirmed the machine's host key. Each entry is an argv. An argument that ends in * matches any argument
+	// with that prefix.
 	Commands [][]string `json:"commands"`
 	// Ways lists how a transport can connect to a target. The values are Way constants, such as WayJumps. Only
 	// transports set this field. An empty list means that the transport supports only WayDirect.
@@ -218,7 +218,7 @@ func (d Description) Allows(argv []string) bool {
 	})
 }
 
-// complete fills in the fields that the SDK knows.
+// complete returns d with Schema, Kind and Protocols filled in.
 func (d Description) complete(kind Kind) Description {
 	d.Schema, d.Kind = SchemaDescription, kind
 	d.Protocols = []string{kind.Protocol()}

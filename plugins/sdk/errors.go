@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// These errors survive the trip between a plugin and its host: the receiver can test for them with errors.Is.
-// This also works for fs.ErrNotExist, context.Canceled and context.DeadlineExceeded. For any other error, the
-// receiver gets only the text.
+// errors.Is recognizes these errors even after they are sent between a plugin and its host. This also works for
+// fs.ErrNotExist, context.Canceled and context.DeadlineExceeded. For any other error, the receiver gets only the
+// text.
 var (
-	ErrDenied      = errors.New("not permitted")       // the rights of the account or the current Phase do not allow the call
+	ErrDenied      = errors.New("not permitted")       // the account lacks permission, or the current Phase forbids the call
 	ErrUnreachable = errors.New("machine unreachable") // the connection to the machine is lost
 	ErrUnsupported = errors.New("not supported")       // the plugin or its host does not support the call
 	ErrInvalid     = errors.New("invalid")             // the arguments are invalid

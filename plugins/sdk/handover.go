@@ -70,7 +70,7 @@ func splice(a, b net.Conn) {
 		if w, ok := dst.(closeWriter); ok && err == nil {
 			err = w.CloseWrite()
 		} else if err == nil {
-			err = errors.New("no half close")
+			err = errors.New("the connection does not support half-close")
 		}
 		done <- err
 	}

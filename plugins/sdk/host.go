@@ -72,7 +72,7 @@ const (
 	PrivilegeRoot Privilege = "root" // the account is root
 )
 
-// Phase says what fleet is doing on a machine. It decides what Host.Run accepts.
+// Phase says what fleet is doing on a machine. It determines which commands Host.Run accepts.
 type Phase string
 
 // Values of Phase.

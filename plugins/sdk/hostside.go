@@ -18,8 +18,8 @@ import (
 
 // The functions in this file are for the host process. Plugins do not need them.
 
-// Machines is the set of machines that a plugin can access at the moment. A machine is in the
-// set only during one call to the plugin. The plugin names the machine by a random handle.
+// Machines holds the machines that a plugin can currently access. Each machine is added for the duration of one
+// call to the plugin, which refers to it by a random handle.
 type Machines struct {
 	desc Description
 	mu   sync.Mutex

@@ -76,7 +76,7 @@ func (s serviceServer) Render(ctx context.Context, r *servicev1.RenderRequest) (
 	return renderedToWire(out), ErrorToWire(err)
 }
 
-// act calls f(), which is any ServiceManager method that returns only an error.
+// act handles a gRPC request by calling f, a ServiceManager method whose only result is an error.
 func (s serviceServer) act(ctx context.Context, machine string, spec *servicev1.Spec, f func(context.Context, Host, Spec) error) error {
 	h, err := s.a.host(machine)
 	if err != nil {

@@ -21,13 +21,13 @@ type Severity string
 // Values of Severity.
 const (
 	SeverityBlock Severity = "block" // the machine accepts no work
-	SeverityWarn  Severity = "warn"  // the machine accepts work, but a person should know
+	SeverityWarn  Severity = "warn"  // the machine accepts work, but fleet shows a warning
 )
 
 // Finding is one problem on a machine. fleet shows it as a blocker.
 type Finding struct {
 	Code     string // one of Probe.Codes
 	Severity Severity
-	Detail   string // describes the problem, with numbers; one line, never a secret
-	Remedy   string // says how a person can solve the problem; one line, a command if possible
+	Detail   string // one line that describes the problem, with any measured values; must contain no secrets
+	Remedy   string // one line that says how to fix the problem, preferably a command
 }

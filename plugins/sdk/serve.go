@@ -16,8 +16,8 @@ import (
 	transportv1 "fleet.example/fleet/plugins/proto/fleet/transport/v1"
 )
 
-// Handshake never changes. It lets plugins and hosts of any version recognize each
-// other before they agree on a protocol.
+// Handshake lets a plugin and its host recognize each other before they negotiate a protocol version. It must
+// never change.
 var Handshake = plugin.HandshakeConfig{
 	MagicCookieKey:   "FLEET_PLUGIN_COOKIE",
 	MagicCookieValue: "d1c6a9a0fleetplugin",
@@ -33,7 +33,7 @@ const MaxMessage = 4 << 20
 // this directory. If the host dies, the SDK removes it.
 const EnvRunDir = "FLEET_PLUGIN_RUN_DIR"
 
-// Plugin is a complete plugin. Main runs it.
+// Plugin combines a description with its implementation. Call Main to run it.
 type Plugin struct {
 	Description Description
 	register    func(s *grpc.Server, a *attachment)

@@ -91,8 +91,8 @@ type Rendered struct {
 	Files   []File
 	Unit    string   // the service manager's name for the service, such as fleet-agent.service
 	Caveats []string // limitations on this machine, one sentence each
-	// The commands that the account runs on the machine to start, stop and restart the service. They run
-	// without a shell. Leave a command empty if it would need root.
+	// StartArgv, StopArgv and RestartArgv are the commands that control the service from the machine itself.
+	// They run as the service's account, without a shell. Leave a command empty if it would need root.
 	StartArgv, StopArgv, RestartArgv []string
 }
 

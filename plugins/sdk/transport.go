@@ -14,7 +14,7 @@ type Transport interface {
 	// Dial connects to the target. The SDK takes over the returned connection and passes it to the host. It
 	// passes a TCP or UNIX connection as a file descriptor, so that no data goes through the plugin. For other
 	// connections, the SDK relays the data. When the host has received a file descriptor, it stops the plugin,
-	// unless the connection has the type Needed.
+	// unless Dial wrapped the connection in sdk.Needed.
 	//
 	// The text of a *net.OpError is shown to the person unchanged.
 	Dial(ctx context.Context, th TransportHost, t Target) (net.Conn, error)
@@ -34,8 +34,8 @@ type Hop struct {
 	ConnectTimeout time.Duration
 }
 
-// Target says where to connect to. The fields after Jumps apply to the first
-// connection: to the first jump host or, without jump hosts, to the target.
+// Target says where and how to connect. Proxy and the fields below it apply only to the first hop, which is the
+// target itself if there are no jump hosts.
 type Target struct {
 	Destination    string        // the destination as the person wrote it
 	Hop            Hop           // the SSH server to connect to
@@ -59,8 +59,8 @@ type Proxy struct {
 	PassesDescriptor bool
 }
 
-// Needed is a connection that works only while the plugin runs. The SDK passes it to the host
-// as a file descriptor, and the host keeps the plugin running until the connection is closed.
+// The Needed type marks a connection that works only while the plugin runs. The SDK passes the connection to the
+// host as a file descriptor, and the host keeps the plugin running until the connection is closed.
 type Needed struct{ *net.UnixConn }
 
 // TransportHost contains the calls that a transport can make to the host, for example to
@@ -82,8 +82,8 @@ type TransportHost interface {
 	AgentSocket(ctx context.Context, hop string) (string, error)
 	// Progress shows the person one line of text. The host is allowed to ignore it.
 	Progress(ctx context.Context, message string)
-	// Output shows the person what a program such as Proxy wrote to its standard
-	// error. The host is allowed to ignore the call.
+	// Output shows the person what a helper program, such as a ProxyCommand, wrote to its standard error. The
+	// host is allowed to ignore the call.
 	Output(ctx context.Context, data []byte)
 	// Lost reports at which hop an open connection was lost, and why. The plugin
 	// calls it before it closes the connection.

@@ -1,8 +1,7 @@
 // Package direct is the transport that connects to a target by TCP, without jump hosts. It resolves host names
 // as the system does. If a name has several addresses, the transport tries them as RFC 8305 describes.
 //
-// It knows nothing about SSH, keys or configuration files: the host process resolves
-// the target.
+// It knows nothing about SSH, keys or configuration files: the host process applies the SSH configuration first.
 package direct
 
 import (

@@ -197,9 +197,8 @@ func (p *program) after(f func(how string)) {
 	}()
 }
 
-// p.ended describes how the program ended, with the last line of its standard error. It waits
-// for the end of standard error only until the timer fires, because a child process of the
-// program can keep standard error open.
+// p.ended describes how the program exited, and quotes the last line of its standard error. A child process can
+// keep that pipe open, so p.ended stops waiting for output when the "until" channel fires.
 func (p *program) ended(until <-chan time.Time) string {
 	select {
 	case <-p.said:

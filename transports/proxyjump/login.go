@@ -32,8 +32,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 		HostKeyAlgorithms: algorithms,
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
 			first.Do(func() { close(keyed) })
-			// The host process may ask a person whether to accept the key, which takes time. Only the time
-			// limit of the whole dial applies to this call, not loginTime.
+			// The host process may ask a person whether to accept the key, which takes time. This call is
+			// therefore limited by the overall dial timeout rather than by loginTime.
 			err := r.th.VerifyHostKey(ctx, hop.ID, key.Marshal(), address(hop))
 			second.Do(func() { close(judged) })
 			return err
@@ -98,8 +98,8 @@ func words(err error) error {
 	return err
 }
 
-// signer is a client of the ssh-agent for one hop. It connects only when the login needs the
-// keys, which is after the host key was accepted.
+// signer signs the login to one hop by using an ssh-agent. It connects to the agent lazily, after the host key
+// has been accepted.
 type signer struct {
 	th   sdk.TransportHost
 	hop  string

@@ -2,10 +2,10 @@
 // (ProxyJump in ssh_config). It logs in to the jump hosts and opens a stream to the
 // target. It passes this stream to the host process without reading from it.
 //
-// The plugin gets the user, address and algorithms of each hop. It logs in to a hop only
-// after the host process has accepted the hop's host key. The host process also signs the
-// login, through an ssh-agent that signs nothing else. The plugin copies the data of the
-// stream. When the host process ends, the plugin and all its connections end too.
+// The plugin gets the user, address and algorithms of each hop. It logs in to a hop only after the host process
+// has accepted the hop's host key. The host process also signs the login, through an ssh-agent that signs
+// nothing else. All data to and from the target passes through the plugin. When the host process ends, the
+// plugin and all its connections end too.
 //
 // The package knows nothing about keys or configuration files.
 package proxyjump

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// route holds the SSH connections to one stream's jump hosts, in hop order.
+// route holds the chain of SSH connections that leads to a target, one per jump host, in order.
 type route struct {
 	th        sdk.TransportHost
 	transport *Transport
@@ -97,8 +97,8 @@ func (r *route) lost() (sdk.Hop, string, bool) {
 	return sdk.Hop{}, "", false
 }
 
-// stream is the stream to the target. If a hop was lost, the plugin reports that hop to
-// the host process before Read returns the error.
+// stream is the connection to the target through the jump hosts. If a jump host disconnects, Read tells the host
+// process which one before it returns the error.
 type stream struct {
 	net.Conn
 	route *route

@@ -100,8 +100,8 @@ func (h *Host) at(p string) string { return path.Join(h.Root, p) }
 // Facts returns the field F.
 func (h *Host) Facts(context.Context) (sdk.Facts, error) { return h.F, nil }
 
-// Statfs describes the file system of p or, if p does not exist, of its nearest
-// existing parent.
+// Statfs describes the file system that contains p. If p does not exist, Statfs uses the nearest existing parent
+// directory.
 func (h *Host) Statfs(_ context.Context, p string) (sdk.FSStat, error) {
 	var st unix.Statfs_t
 	for {
@@ -179,7 +179,7 @@ func (h *Host) lookPath(name string) (string, error) {
 	return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
 }
 
-// environ returns the environment variables of a new login, with LC_ALL=C.
+// environ returns an environment like that of a fresh login shell, with LC_ALL=C.
 func (h *Host) environ() []string {
 	env := []string{"HOME=" + h.F.Home, "USER=" + h.F.User, "LOGNAME=" + h.F.User, "LC_ALL=C"}
 	p := h.Path

@@ -40,7 +40,7 @@ type Lock struct {
 	Plugins []Entry `json:"plugins"`
 }
 
-// Entry is one locked plugin.
+// Entry describes one plugin in a lock file.
 type Entry struct {
 	File        string          `json:"file"` // base name, such as fleet-probe-host
 	SHA256      string          `json:"sha256"`
@@ -50,9 +50,9 @@ type Entry struct {
 // ErrMalformed is wrapped by every error about the content of a lock file.
 var ErrMalformed = errors.New("malformed lock file")
 
-// Parse parses and checks a lock file. If any part is invalid, the whole file is refused.
-// Unknown fields are ignored. If a later version adds a field that forbids some plugins, it
-// must therefore also change the schema, so that this version refuses the file.
+// Parse parses and validates a lock file. It rejects the whole file if any part is invalid, but ignores unknown
+// fields. A future field that restricts plugins therefore needs a new schema, or this version would ignore the
+// restriction.
 func Parse(b []byte) (Lock, error) {
 	var l Lock
 	if err := json.Unmarshal(b, &l); err != nil {

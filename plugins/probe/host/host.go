@@ -94,17 +94,17 @@ var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding
 	sdk.NeedCrontab:    lostAtReboot,
 }
 
-// service() checks whether the agent's service will still run after the account's last logout,
-// and start after a reboot. It checks only the needs that the service manager plugin declares.
+// service() checks whether the agent's service will still run after the account's last logout, and start after a
+// reboot. It checks only the requirements that the service manager plugin declares.
 func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Scope != sdk.ScopeUser {
-		return nil, nil // a service in system scope has no needs; an empty scope means that nothing is installed yet
+		return nil, nil // system services have no requirements; an empty scope means not installed yet
 	}
 	var found []sdk.Finding
 	for _, need := range f.ServiceNeeds {
 		check := needs[need]
 		if check == nil {
-			continue // a newer service manager plugin declares a need that this probe does not know
+			continue // skip unknown requirements, which come from a newer service manager plugin
 		}
 		unmet, err := check(ctx, h, f)
 		if err != nil {
@@ -205,8 +205,7 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 }
 
 // kills reports whether systemd-logind kills the processes of an account at its last logout. `settings` is the
-// output of killSettings. That output is empty if systemd-logind is not running. In that case, nothing kills
-// the processes.
+// output of killSettings. If systemd-logind is not running, that output is empty and the result is false.
 func kills(settings, user string) bool {
 	lines := strings.Split(settings, "\n")
 	if len(lines) < 3 || lines[0] != "b true" {
@@ -309,7 +308,7 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	off := *f.ClockOffset
 	s := sdk.Severity("")
 	switch d := max(off, -off); {
-	case d >= skewBlock || d < 0: // d is negative only for the smallest duration, which has no positive counterpart
+	case d >= skewBlock || d < 0: // d < 0 if taking the absolute value overflowed
 		s = sdk.SeverityBlock
 	case d >= skewWarn:
 		s = sdk.SeverityWarn

@@ -81,8 +81,8 @@ func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Contex
 	s.checks = append(s.checks, c)
 }
 
-// watched is a Host that counts the calls that a plugin makes. Like fleet itself, it enforces the rules of
-// PhaseUnconfirmed. It also records every command that breaks these rules.
+// watched is a Host that counts a plugin's calls. It also rejects and records any command that is not allowed
+// before the host key is confirmed (see sdk.PhaseUnconfirmed).
 type watched struct {
 	sdk.Host
 	desc  sdk.Description

@@ -222,7 +222,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if atBoot, err = enable(ctx); err != nil {
 			return err
 		}
-		started := m.Start(ctx, h, spec) // only the status shows whether the service runs
+		started := m.Start(ctx, h, spec) // this error matters only if the service is not running afterwards
 		st, err := is(ctx, sdk.StateRunning)
 		switch {
 		case err != nil:

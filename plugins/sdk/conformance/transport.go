@@ -23,8 +23,8 @@ type TransportEnv struct {
 	// Target describes how the transport should reach a local address, for example through jump hosts. If
 	// Target is nil, the transport connects to the address directly.
 	Target func(host string, port int) sdk.Target
-	// Way is one of the Way constants of package sdk. Empty means WayDirect. The other
-	// ways need Target and Hops.
+	// Way is the connection method to test, such as sdk.WayJumps. The default is sdk.WayDirect. Any other method
+	// requires the Target and Hops fields.
 	Way  string
 	Hops Hops
 }

@@ -168,9 +168,8 @@ func check(s sdk.Spec) error {
 	return nil
 }
 
-// domains returns the launchd domains for the job, the preferred one first. The domain "gui"
-// exists while the account is logged in at the screen. The domain "user" exists as soon as the
-// account has any session.
+// domains returns the launchd domains for the job, the preferred one first. The domain "gui" exists while the
+// account is logged in to the desktop. The domain "user" exists as soon as the account has any session.
 func domains(f sdk.Facts, s sdk.Spec) []string {
 	if s.Scope == sdk.ScopeSystem {
 		return []string{"system"}
@@ -183,8 +182,8 @@ func launchctl(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) (sdk
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"launchctl"}, args...), AsRoot: s.Scope == sdk.ScopeSystem})
 }
 
-// loaded returns the facts, the domain in which the job is loaded, and the output of
-// launchctl print. The domain is empty if the job is not loaded.
+// loaded looks up the job in launchd. It returns the machine's facts, the domain in which the job is loaded, and
+// the output of launchctl print. The domain is empty if the job is not loaded.
 func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, out string, err error) {
 	if f, err = h.Facts(ctx); err != nil {
 		return f, "", "", err

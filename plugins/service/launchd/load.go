@@ -18,8 +18,8 @@ const (
 	exitAlready    = 37 // EALREADY: another operation is in progress, possibly the removal of the job
 )
 
-// settle calls try() until it returns again=false, because launchd removes a job asynchronously. Once the job's
-// stop timeout plus a margin has passed, settle gives up and returns the last error.
+// settle retries try() for as long as it returns again=true. Retries are needed because launchd unloads jobs
+// asynchronously. Shortly after the job's stop timeout, settle gives up and returns the last error.
 func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error)) error {
 	deadline := time.Now().Add(s.StopTimeout + 10*time.Second)
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
@@ -35,8 +35,8 @@ func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error))
 	}
 }
 
-// bootout unloads the job, and returns once it is gone from all domains. A graphical login can load the job
-// into "gui" while it is loaded in "user".
+// bootout unloads the job from every launchd domain and waits until it is gone. After a desktop login, the job
+// can be loaded in both the "gui" and the "user" domain.
 func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return settle(ctx, s, func() (bool, error) {
 		_, d, _, err := loaded(ctx, h, s)

@@ -32,8 +32,8 @@ func cronLine(s sdk.Spec) (string, error) {
 	return "@reboot /bin/sh " + quote(scriptPath(s)) + " start" + mark(s), nil
 }
 
-// notePath returns the path of an empty file that exists while the crontab has the @reboot line. If the crontab
-// becomes unreadable, this file tells whether the line is there.
+// notePath returns the path of a marker file that records that the @reboot line is installed. The plugin relies
+// on the marker when it cannot read the crontab.
 func notePath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".crontab") }
 
 // keepNote creates the file at notePath if `has` is true, and removes it otherwise.
@@ -56,8 +56,8 @@ func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 	return err
 }
 
-// mayHaveLine reports whether the crontab has the @reboot line. If the crontab cannot be read,
-// it looks for the file at notePath instead, which exists while the crontab has the line.
+// mayHaveLine reports whether the crontab has the @reboot line. If the crontab cannot be read, it falls back to
+// the marker file at notePath.
 func mayHaveLine(ctx context.Context, h sdk.Host, s sdk.Spec) (bool, error) {
 	lines, err := readCrontab(ctx, h)
 	if errors.Is(err, sdk.ErrUnsupported) {
@@ -95,9 +95,8 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	return nil, fmt.Errorf("%w: crontab -l failed with %s", sdk.ErrUnsupported, words(r))
 }
 
-// saysNone reports whether the error of crontab -l means that the account has no crontab
-// yet. The message for a missing spool directory is similar, but means that crontab does
-// not work.
+// saysNone reports whether an error message from "crontab -l" only means that the account has no crontab yet. It
+// returns false for the similar message about a missing spool directory, which means that crontab is broken.
 func saysNone(complaint string) bool {
 	c := strings.ToLower(complaint)
 	return strings.Contains(c, "no crontab for") || strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs")
@@ -139,8 +138,8 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	if err != nil {
 		return err
 	}
-	// Read the crontab again, because some crontab programs do not report write errors,
-	// and the other lines must not be lost.
+	// Read the crontab back to verify that no lines were lost, because some crontab programs do not report write
+	// errors.
 	now, err := readCrontab(ctx, h)
 	switch {
 	case err != nil && !errors.Is(err, sdk.ErrUnsupported):

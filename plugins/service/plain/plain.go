@@ -70,11 +70,11 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	return d, nil
 }
 
-// scriptPath returns the path of the script. The script keeps its state in files
-// next to it.
+// scriptPath returns the path of the script that supervises the agent. The script keeps its state files in the
+// same directory.
 func scriptPath(s sdk.Spec) string { return path.Join(s.DataDir, "service", s.Name+".sh") }
 
-// Render returns the script.
+// Render returns the shell script that supervises the agent.
 func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
 	if err := check(s); err != nil {
 		return sdk.Rendered{}, err
@@ -209,8 +209,8 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return err
 }
 
-// Disable removes the @reboot line and stops the service. A crontab that cannot be changed is an error only if
-// it may still contain this installation's line.
+// Disable removes the @reboot line and stops the service. It ignores a failure to edit the crontab, unless the
+// line may still be there.
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	err := editCrontab(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {

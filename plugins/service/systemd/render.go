@@ -160,7 +160,7 @@ func check(s sdk.Spec) error {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
-	// Refuse a latch that ConditionPathExists cannot express. That setting takes an unquoted path: systemd
+	// Reject a latch path that ConditionPathExists cannot express. That setting takes an unquoted path: systemd
 	// removes white space at both ends, and a backslash at the end continues the line.
 	if s.Latch != strings.TrimSpace(s.Latch) || strings.HasSuffix(s.Latch, `\`) {
 		return bad("latch %q ends in white space or a backslash", s.Latch)
@@ -204,9 +204,9 @@ func argument(s string) string {
 	return strings.ReplaceAll(quote(s), "$", "$$")
 }
 
-// execStart returns the command line for ExecStart. systemd 252 rejects a program path that contains quote
-// characters, even if it is quoted, and does not replace $$ in it. For such a path, ExecStart therefore runs
-// a shell that gets the path as an argument and executes it.
+// execStart returns the command line for ExecStart. If the program's path contains a quote, backslash or dollar
+// sign, the command runs it through a shell. This is necessary because systemd 252 rejects quotes in that path,
+// and does not unescape $$ there.
 func execStart(argv []string) string {
 	words := make([]string, 0, len(argv)+3)
 	if strings.ContainsAny(argv[0], `"'$\`) {
@@ -222,10 +222,9 @@ func execStart(argv []string) string {
 
 // throughEnv wraps argv in env(1), which executes the program without forking.
 //
-// SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env (bin_t),
-// which then runs as unconfined_service_t and can execute any file: see unconfined_server_domtrans in Fedora's
-// selinux-policy. Giving the agent's programs another label is no solution, because relabeling the disk would
-// undo it.
+// SELinux does not let systemd execute a file below /var/lib (var_lib_t). systemd can execute env (bin_t), which
+// then runs as unconfined_service_t and can execute any file: see unconfined_server_domtrans in Fedora's
+// selinux-policy. Changing the label on the agent's programs would work only until the disk is relabeled.
 func throughEnv(argv []string) []string {
 	if strings.Contains(argv[0], "=") { // env would parse the path as a variable assignment
 		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)

@@ -49,8 +49,8 @@ func Describe(version string) sdk.Description {
 // Manager implements sdk.ServiceManager. Its zero value is ready to use.
 type Manager struct{}
 
-// oldest is the oldest supported version of systemd, that of RHEL 8. The newest setting that the unit uses,
-// RuntimeDirectoryPreserve, needs version 235.
+// oldest is the minimum supported systemd version, which RHEL 8 ships. The unit file itself needs at least
+// version 235, for RuntimeDirectoryPreserve.
 const oldest = 239
 
 // Detect checks that process 1 is systemd, and whether the account's user manager works.
@@ -110,9 +110,8 @@ func version(out string) int {
 	return n
 }
 
-// userEnv returns the command prefix with the variables that systemctl --user needs
-// to find the user manager. An SSH session has them only if pam_systemd is
-// configured.
+// userEnv returns a command prefix that sets the environment variables for "systemctl --user". An SSH session
+// lacks these variables unless pam_systemd is configured.
 func userEnv(uid uint32) []string {
 	dir := "/run/user/" + strconv.FormatUint(uint64(uid), 10)
 	return []string{"env", "XDG_RUNTIME_DIR=" + dir, "DBUS_SESSION_BUS_ADDRESS=unix:path=" + dir + "/bus"}
@@ -169,8 +168,7 @@ func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return change(ctx, h, s, "enable", "--no-reload", UnitName(s))
 }
 
-// Start starts the unit. It works after failures too, because the unit has no start
-// limit.
+// Start starts the unit. It needs no "systemctl reset-failed" first, because the unit has no start rate limit.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return change(ctx, h, s, "start", UnitName(s))
 }
@@ -211,8 +209,8 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	const properties = "--property=LoadState,ActiveState,SubState,Result,MainPID,ExecMainStatus,ExecMainCode,StateChangeTimestamp,UnitFileState,ConditionResult"
 	r, err := systemctl(ctx, h, f, s.Scope, "show", "--timestamp=unix", properties, UnitName(s))
 	if err == nil && r.Exit != 0 {
-		// An older systemctl does not support --timestamp. Without this flag, the status is
-		// complete except for Since.
+		// Retry without --timestamp, which older versions of systemctl do not support. Only Status.Since depends
+		// on that flag.
 		r, err = systemctl(ctx, h, f, s.Scope, "show", properties, UnitName(s))
 	}
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package hops provides the fixtures for the transport checks: SSH servers on the loopback interface as jump
 // hosts, and a TransportHost that knows their keys, signs logins and records what the transport reports.
 //
-// The package must not know which transport is tested, nor any other part of fleet.
+// The package must not know which transport is tested, and must not depend on fleet's internals.
 package hops
 
 import (
@@ -216,10 +216,10 @@ func (h *Host) AgentSocket(_ context.Context, id string) (string, error) {
 	return h.agent.Addr().String(), nil
 }
 
-// maxSaid is how much of a program's output is kept, in bytes.
+// maxSaid is how many bytes of ProxyCommand output a Host keeps.
 const maxSaid = 64 << 10
 
-// Output records the output of a program.
+// Output records the output of a ProxyCommand.
 func (h *Host) Output(_ context.Context, data []byte) {
 	h.change(func() { h.said = append(h.said, data[:min(len(data), maxSaid-len(h.said))]...) })
 }
@@ -332,7 +332,7 @@ func (o *hop) serve(c net.Conn) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for ch := range channels {
-		// the data of a direct-tcpip channel (RFC 4254, section 7.2)
+		// This is the payload of a request to open a direct-tcpip channel (RFC 4254, section 7.2).
 		var to struct {
 			Host       string
 			Port       uint32
