@@ -44,7 +44,7 @@ const (
 // account describes one rate-limit bucket.
 type account struct {
 	name  string
-	times int // capacity, as a multiple of the capacity of a session's bucket
+	times int  // capacity, as a multiple of the capacity of a session's bucket
 	fixed bool // the capacity does not depend on the number of machines
 }
 

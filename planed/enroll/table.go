@@ -15,8 +15,8 @@ type Waiting struct {
 	Request
 	Code    secret.Digest
 	Heard   time.Time // time of the last poll, or of the request if there was no poll yet
-	Looked  bool // a person has viewed the request, so it must not be evicted
-	Decided bool // the request was approved or denied, and the store is saving that decision
+	Looked  bool      // a person has viewed the request, so it must not be evicted
+	Decided bool      // the request was approved or denied, and the store is saving that decision
 }
 
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each

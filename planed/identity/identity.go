@@ -113,7 +113,7 @@ const (
 	Next    // the next generation; it is accepted, and its first use makes it the current one
 	Behind  // the secret or key was valid once, but a newer one replaced it
 	Revoked // the secret or key was valid until the machine was deleted
-	Barred // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
+	Barred  // the secret is correct, but the machine must use mutual TLS; gets the same 401 as Unknown
 )
 
 // Judge classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
@@ -212,7 +212,7 @@ const (
 	Made     Admission = iota // the machine is new and had no row
 	Replaced                  // the new credential replaced one that had never been accepted
 	Same                      // the row already has the digest of this credential; nothing changes
-	Living // the machine has already used its existing credential, which is kept (R23)
+	Living                    // the machine has already used its existing credential, which is kept (R23)
 )
 
 // Make returns the row of a new machine.

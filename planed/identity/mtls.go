@@ -19,7 +19,7 @@ const (
 // digest of its SubjectPublicKeyInfo.
 type Keys struct {
 	Mtls   bool          // the machine uses mutual TLS
-	Toward Kind // the credential kind that a person asked the machine to switch to; cleared after the switch
+	Toward Kind          // the credential kind that a person asked the machine to switch to; cleared after the switch
 	Key    secret.Digest // digest of the key whose certificates are in use; zero without mutual TLS
 	Next   secret.Digest // digest of a key that is certified but not used yet; zero if there is none
 	Past   secret.Digest // digest of the previous key, which is never certified again

@@ -31,7 +31,7 @@ type NamedBy string
 const (
 	NamedByNobody  NamedBy = ""
 	NamedByMachine NamedBy = "machine" // the name is the first usable host name that the machine reported
-	NamedByPerson  NamedBy = "person" // a person chose the name, so reported host names never override it
+	NamedByPerson  NamedBy = "person"  // a person chose the name, so reported host names never override it
 )
 
 // Row is everything that the plane stores about a machine.
@@ -120,7 +120,7 @@ type Uses struct {
 // embedded wire types unchanged. To add a field, you therefore only need to edit core/wire and Row.tell.
 type Told struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
-	Seq      uint64     `json:"seq,omitempty"` // sequence number of the last check that changed the row; resets when agentd restarts
+	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check that changed the row; resets when agentd restarts
 	Digest   BodyDigest `json:"body,omitzero"`
 	Said     string     `json:"said,omitempty"` // "" (never), wire.SaidRunning or wire.SaidStopping
 	Reason   string     `json:"reason,omitempty"`
@@ -130,7 +130,7 @@ type Told struct {
 	Blockers []wire.Blocker `json:"blockers,omitempty"`
 	ProbedAt time.Time      `json:"probed_at,omitzero"` // zero until a check reports readiness
 	Signers  []string       `json:"signers,omitempty"`  // fingerprints of the keys whose orders the machine accepts
-	Stale    bool           `json:"stale,omitempty"` // agentd has restarted since ProbedAt
+	Stale    bool           `json:"stale,omitempty"`    // agentd has restarted since ProbedAt
 	Capacity *wire.Capacity `json:"capacity,omitempty"`
 }
 

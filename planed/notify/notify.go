@@ -66,7 +66,7 @@ type Notifier struct {
 	Config
 	failure atomic.Pointer[string]
 	state   state
-	term    int64 // the leadership term (see Duty.Hold) in which the state was loaded
+	term    int64                    // the leadership term (see Duty.Hold) in which the state was loaded
 	changed bool                     // the state has unsaved changes
 	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
 }

@@ -54,7 +54,7 @@ type Order struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
 	Submitter string `json:"submitter"` // a person's name
-	Owner     string `json:"owner"` // the machine's owner; updated when the machine is transferred
+	Owner     string `json:"owner"`     // the machine's owner; updated when the machine is transferred
 	Content   string `json:"content"`   // Content, Replaces and Lane are digests: see wire.OrderSubmission
 	Replaces  string `json:"replaces,omitempty"`
 	Lane      string `json:"lane,omitempty"`

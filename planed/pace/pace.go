@@ -57,9 +57,9 @@ type Pacer struct {
 	Log    hclog.Logger
 
 	refused atomic.Bool
-	last    record // the record as of the last call to Step
+	last    record    // the record as of the last call to Step
 	unsaved bool      // the last step could not update the stored record
-	owed    bool // the plane has rejected a check, but has not saved that fact yet
+	owed    bool      // the plane has rejected a check, but has not saved that fact yet
 	stepped time.Time // when Step last ran
 }
 

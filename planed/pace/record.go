@@ -43,7 +43,7 @@ type facts struct {
 	epoch    machine.Epoch
 	now      time.Time
 	stepped  time.Time // when this process last ran Step, or zero
-	refused  bool // the plane has rejected a machine because of overload since the last Step
+	refused  bool      // the plane has rejected a machine because of overload since the last Step
 	empty    bool      // the fleet has no machines
 }
 

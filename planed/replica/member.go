@@ -22,7 +22,7 @@ const (
 	roundEvery = time.Second
 	roundGap   = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
 	trustFor   = 10 * time.Second      // how long a replica keeps serving after its last successful round
-	listedFor  = time.Hour // how long planed status lists a replica after its last report
+	listedFor  = time.Hour             // how long planed status lists a replica after its last report
 
 	prefixReplica = "replica/"
 )

@@ -62,7 +62,7 @@ type Report struct {
 	BackupAt *wire.Time     `json:"backup_at"` // null if the file does not contain the time
 	AgeS     *float64       `json:"age_s"`
 	Head     wire.AuditHead `json:"audit_head"` // last audit entry in the backup
-	Checked  bool           `json:"checksum"` // the backup was verified against its checksum file
+	Checked  bool           `json:"checksum"`   // the backup was verified against its checksum file
 	// Replayed is null if the restore ran without an audit log (--accept-lost-deletions).
 	Replayed    *Replayed `json:"replayed"`
 	Sessions    int       `json:"void_sessions"`
@@ -77,7 +77,7 @@ type Report struct {
 // Replayed describes the changes that were applied from the copy of the audit log.
 type Replayed struct {
 	Until      wire.AuditHead `json:"until"` // last entry replayed; any later changes are lost
-	At         *wire.Time     `json:"at"` // time of the last entry replayed
+	At         *wire.Time     `json:"at"`    // time of the last entry replayed
 	Entries    int            `json:"entries"`
 	Deleted    []string       `json:"deleted"`     // IDs of machines
 	Locked     []string       `json:"locked"`      // names of persons
@@ -108,7 +108,7 @@ type Options struct {
 	Dir    string // data directory of the plane, which must be stopped
 	Backup string // backup file
 	Audit  string // copy of the audit log, one JSON entry per line
-	Accept bool // restore without replaying an audit log; exactly one of Audit and Accept must be set
+	Accept bool   // restore without replaying an audit log; exactly one of Audit and Accept must be set
 	// DatabaseLost lets the restore continue if it cannot retire the plane's PostgreSQL database.
 	DatabaseLost bool
 	Now          func() time.Time

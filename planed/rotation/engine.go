@@ -99,9 +99,9 @@ type Engine struct {
 	Kind     string
 	Store    Store
 	Material Material
-	Replica  string // this replica's ID
+	Replica  string               // this replica's ID
 	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check interval
-	Pause    time.Duration // delay between calls to Pass while a rotation is running
+	Pause    time.Duration        // delay between calls to Pass while a rotation is running
 	Log      hclog.Logger
 	Now      func() time.Time
 

@@ -50,7 +50,7 @@ type Run struct {
 	FromSigned, ToSigned Signed
 	Step                 string // one of wire's Step constants
 	Back                 bool   // the rotation goes back to From, after an abort or in the second half of a drill
-	Aborted              bool // a person aborted the rotation
+	Aborted              bool   // a person aborted the rotation
 	Drill                bool
 	Until                time.Time // for a drill: when to start rolling back
 	By                   string

@@ -25,10 +25,10 @@ import (
 // The time for slow headers is therefore limited by limits.idle, or by limits.first
 // for the first request.
 //
-// guard also limits the number of connections. If there are too many, it closes those that have
-// been in their state for the longest time. A new client is therefore always served. A machine
-// whose kept connection was closed opens another one, and a client that merely holds connections open
-// loses them. The limit leaves enough file descriptors for the store and the admin socket.
+// guard also limits the number of connections. If there are too many, it closes those that have been in their
+// state for the longest time. A new client is therefore always served. This evicts clients that hoard
+// connections, and does not harm machines, which simply reconnect. The limit leaves enough file descriptors for
+// the store and the admin socket.
 //
 // net/http needs up to 25 times as much memory for headers as the client sent, because a short
 // line becomes an entry of a map. Connections are therefore weighted: each has a weight of 1, plus 1
@@ -40,7 +40,7 @@ import (
 // exploit this.
 type guard struct {
 	limits limits
-	most   int    // maximum weight of all connections; 0: no limit
+	most   int    // limit on the total weight of all connections, or 0 for no limit
 	shed   func() // optional; called when closing a connection may have aborted a check
 	rounds atomic.Int64
 	mu     sync.Mutex
@@ -63,27 +63,26 @@ func newGuard(l limits) *guard {
 	return &guard{limits: l, conns: map[*guarded]struct{}{}}
 }
 
-// guarded is one connection with its state and the round in which it entered that
-// state.
+// guarded is a connection that the guard monitors for timeouts.
 type guarded struct {
 	net.Conn
 	g     *guard
 	state atomic.Int32 // an http.ConnState
-	since atomic.Int64 // the round in which it entered the state
+	since atomic.Int64 // the guard's round counter at the last state change
 	sent  atomic.Int64 // handshake and header bytes received since the last answer
-	kib   int          // the field "sent", in KiB; guarded by g.mu
+	kib   int          // "sent" converted to KiB; protected by g.mu
 
 	person atomic.Bool                // the client seems to be a person (see handshakes)
 	turn   atomic.Pointer[handshakes] // the queue in which this connection holds a handshake slot, or nil
 }
 
-// longHeaders is the number of KiB above which headers are unusually long. A handshake with a client
-// certificate is shorter.
+// longHeaders is the size, in KiB, above which a connection's headers are considered unusually long. The size
+// includes the TLS handshake, which stays below this threshold even with a client certificate.
 const longHeaders = 4
 
 func (d *guarded) weight() int { return 1 + d.kib }
 
-// listen returns a listener whose connections are guarded.
+// listen wraps l so that the guard monitors every accepted connection.
 func (g *guard) listen(l net.Listener) net.Listener { return guardListener{l, g} }
 
 type guardListener struct {
@@ -109,9 +108,8 @@ func (l guardListener) Accept() (net.Conn, error) {
 	return d, nil
 }
 
-// relieve returns the connections to close if there are too many. Choosing them is slow, because
-// relieve must look at all connections. It therefore returns more connections than necessary, so
-// that it has to choose less often. The caller holds g.mu.
+// relieve picks connections to close when the limit is exceeded. This requires scanning all connections, so it
+// picks more than necessary to keep such scans rare. The caller holds g.mu.
 func (g *guard) relieve(latest *guarded) []*guarded {
 	if g.most == 0 || g.weight <= g.most {
 		return nil
@@ -131,7 +129,7 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		return cmp.Compare(a.since.Load(), b.since.Load())
 	})
-	// Keep people's most recent connections open, up to a sixteenth of the limit (R19).
+	// Spare the most recent connections from the CLI and browsers, up to a sixteenth of the limit (R19).
 	for i, spare := len(all)-1, g.most/16; i >= 0 && spare > 0; i-- {
 		if d := all[i]; d.person.Load() && d.kib <= longHeaders {
 			all[i], spare = nil, spare-d.weight()
@@ -157,7 +155,7 @@ func (g *guard) remove(d *guarded) {
 	}
 }
 
-// weigh changes the weight of a connection.
+// weigh records the size of a connection's headers, in KiB, which counts towards the connection limit.
 func (g *guard) weigh(d *guarded, kib int) {
 	g.mu.Lock()
 	var over []*guarded
@@ -172,7 +170,7 @@ func (g *guard) weigh(d *guarded, kib int) {
 	}
 }
 
-// Read counts the bytes of the handshake and of headers.
+// Read implements net.Conn. It also counts the bytes received for the TLS handshake and request headers.
 func (d *guarded) Read(b []byte) (int, error) {
 	n, err := d.Conn.Read(b)
 	if n > 0 && d.state.Load() != int32(http.StateActive) {
@@ -183,9 +181,8 @@ func (d *guarded) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// room returns the maximum number of connections. keep is how many connections the plane keeps open
-// between requests (--keep-connections). The rest is for connections with a running request. room
-// also leaves some file descriptors for other purposes (spareFiles).
+// room returns the connection limit. It allows for "keep" idle connections (--keep-connections) plus headroom
+// for active requests, and is capped so that spareFiles file descriptors stay free.
 func room(keep int64) int {
 	most := 2*keep + 4096
 	var files syscall.Rlimit
@@ -226,7 +223,7 @@ func (d *guarded) enter(st http.ConnState) {
 	}
 }
 
-// changed is the callback http.Server.ConnState.
+// changed is the http.Server.ConnState callback.
 func (g *guard) changed(c net.Conn, st http.ConnState) {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -236,7 +233,7 @@ func (g *guard) changed(c net.Conn, st http.ConnState) {
 	}
 }
 
-// run starts a round every guardEvery until ctx ends.
+// run checks for timed-out connections at intervals of guardEvery, until ctx is done.
 func (g *guard) run(ctx context.Context) {
 	t := time.NewTicker(guardEvery)
 	defer t.Stop()
@@ -250,14 +247,13 @@ func (g *guard) run(ctx context.Context) {
 	}
 }
 
-// round closes the connections that exceed their limit.
+// round closes the connections that have been in their current state for too long.
 func (g *guard) round() {
 	n := g.rounds.Add(1)
 	var over []*guarded
 	g.mu.Lock()
 	for d := range g.conns {
-		// The connection may have entered its state in the middle of a round, so
-		// the first round does not count.
+		// Subtract one round, because the connection may have changed state just before that round ended.
 		if time.Duration(n-d.since.Load()-1)*guardEvery >= g.limits.of(http.ConnState(d.state.Load())) {
 			over = append(over, d)
 		}

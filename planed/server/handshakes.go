@@ -22,7 +22,7 @@ import (
 type handshakes struct {
 	turns   chan struct{} // semaphore with one element for each occupied slot
 	waiting atomic.Int64
-	most    int64  // limit for "waiting"
+	most    int64  // maximum number of queued handshakes
 	shed    func() // called for each refused connection
 	people  *handshakes
 }
@@ -39,7 +39,8 @@ func newHandshakes(connections int, shed func()) *handshakes {
 	return &handshakes{turns: make(chan struct{}, turns), people: people, most: int64(min(1024, connections/4)), shed: shed}
 }
 
-// admit is the callback tls.Config.GetConfigForClient. It returns no configuration.
+// admit waits for a handshake slot. It is installed as tls.Config.GetConfigForClient only to hook into the
+// handshake, and always returns a nil configuration.
 func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	d, ok := hello.Conn.(*guarded)
 	if !ok {

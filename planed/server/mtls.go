@@ -44,7 +44,7 @@ func openAuthority(dir string, p datadir.Plane) (*authority, error) {
 	return a, a.load()
 }
 
-// at sets the URLs that the certificate of the server covers.
+// at sets the URLs that the server certificate must cover.
 func (a *authority) at(urls []string) error {
 	a.mu.Lock()
 	a.more = urls
@@ -52,7 +52,7 @@ func (a *authority) at(urls []string) error {
 	return a.load()
 }
 
-// load reads the files again. Certificates of the previous intermediate stay valid.
+// load reloads the CA files. Certificates issued by the previous intermediate stay valid.
 func (a *authority) load() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

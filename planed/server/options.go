@@ -31,7 +31,7 @@ type Options struct {
 	GateSecondary   string
 	RequireTouch    bool
 	AuditSink       string
-	Notify          string // path of the notification program; empty: none
+	Notify          string // path of the notification program, or "" to disable notifications
 	Version         string
 	Log             hclog.Logger
 

@@ -26,7 +26,7 @@ func (s *Server) openPacer() {
 	if s.replica != nil {
 		s.pacer.Update = sharedPace(s.replica.Board, s.pacer.Update)
 	}
-	if o.MTLSListen != "" { // a machine renews its certificate only after a check
+	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check
 		s.pacer.Most = min(s.pacer.Most, o.CertificateLife/4)
 	}
 	s.pacer.Step(context.Background())

@@ -28,7 +28,7 @@ var ErrPaused = errors.New("the plane is paused")
 
 // Pause implements admin.Service.
 func (s *Server) Pause(ctx context.Context, dsnFile string) error {
-	if dsnFile != "" { // the service may not see the same files and environment as planed migrate
+	if dsnFile != "" { // test the connection here: this process may have different access than planed migrate
 		db, err := datadir.Connect(s.opts.Dir, dsnFile)
 		if err == nil {
 			defer db.Close()

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// asReplica is the part of a Server that only a replica has.
+// asReplica holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
 type asReplica struct {
 	replica.Member
 	files   replica.Files
@@ -26,7 +26,7 @@ type asReplica struct {
 	unloaded error // error from the last reload of the shared CA files, or nil
 }
 
-// openReplica brings the data directory up to date, if the plane can have several replicas.
+// openReplica syncs the data directory with the other replicas. It does nothing unless the store is PostgreSQL.
 func (s *Server) openReplica() error {
 	o, ctx := s.opts, context.Background()
 	if dsnFile, err := datadir.DSNFile(o.Dir); dsnFile == "" {
@@ -111,7 +111,7 @@ func (s *Server) describe() admin.Replica {
 	for _, e := range s.engines {
 		accepted, waiting := e.Progress()
 		r.Accepts[e.Kind] = append([]int64{}, accepted...)
-		if problem := e.Problem(); problem != "" && s.store.Stats().WriteError == "" { // a lost database is reported once, on its own line
+		if problem := e.Problem(); problem != "" && s.store.Stats().WriteError == "" { // database errors are reported separately
 			waiting = "a repair: " + problem
 		}
 		if waiting != "" {

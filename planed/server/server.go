@@ -77,9 +77,9 @@ type Server struct {
 	admin   *http.Server
 	metrics *http.Server // nil without --metrics-listen
 
-	listeners []net.Listener // all listeners, to close them
+	listeners []net.Listener // all open listeners, kept for shutdown
 	serving   []func() error // one function per listener
-	ended     chan error     // errors of servers that ended while the plane was running
+	ended     chan error     // receives the error if an HTTP server exits unexpectedly
 	wg        sync.WaitGroup
 
 	sockets map[string]net.Listener // the listeners for machines and people, by address
@@ -140,8 +140,8 @@ func Start(o *Options) (_ *Server, err error) {
 	if s.store, err = datadir.OpenStore(o.Dir, false); err != nil {
 		return nil, err
 	}
-	// The lock of the store protects the directory, so leftover temporary files can
-	// be removed.
+	// Holding the store's lock means that no other plane uses this directory, so it is safe to delete leftover
+	// temporary files.
 	if err = durable.Sweep(o.Dir); err != nil {
 		return nil, err
 	}
@@ -296,7 +296,7 @@ func (s *Server) listen(mtls net.Listener) error {
 		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
 	}
 	if s.replica != nil {
-		s.replica.tickets.Use(s.public.TLSConfig) // the listener for mutual TLS resumes no sessions
+		s.replica.tickets.Use(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
 	for _, addr := range o.Listen {
 		l, err := s.listenKept(addr, "--listen")
@@ -323,10 +323,9 @@ func (s *Server) attach(l net.Listener, serve func() error) {
 	s.listeners, s.serving = append(s.listeners, l), append(s.serving, serve)
 }
 
-// http1 allows only HTTP/1.1. A check is one request, so HTTP/2 brings no
-// advantage. It needs more memory for idle connections and allows floods that the
-// guard does not see. Setting NextProtos in the TLS configuration is not enough,
-// because net/http adds its own.
+// http1 allows only HTTP/1.1. A check is a single request, so multiplexing would not help. HTTP/2 also uses
+// more memory per idle connection, and would let stream floods bypass the connection guard. Setting NextProtos
+// in the TLS configuration is not enough, because net/http adds its own.
 func http1() *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
@@ -409,7 +408,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
 		defer cancel()
 		if err = s.attend(delay, hup); errors.Is(err, ErrPaused) {
-			err = nil // the plane stops anyway
+			err = nil // ignore the error, since the plane is shutting down
 		}
 	}
 	drain, cancel := context.WithTimeout(context.Background(), drainFor)
@@ -504,7 +503,7 @@ func (s *Server) reload() {
 type auditSource struct{ st store.Auditor }
 
 func (a auditSource) After(ctx context.Context, seq uint64) ([]wire.AuditEntry, <-chan struct{}, error) {
-	changed := a.st.AuditChanged() // before reading, so that a later append is noticed
+	changed := a.st.AuditChanged() // subscribe before reading, so that no new entry is missed
 	doc, err := a.st.Audit(ctx, store.AuditFilter{After: seq, Limit: 200})
 	return doc.Entries, changed, err
 }

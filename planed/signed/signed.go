@@ -21,7 +21,7 @@
 //     along with the one that the new root issued. Machines that slept and trust only the old root can
 //     therefore still connect. This certificate has no other effect.
 //
-// The package must not know HTTP.
+// The package must not depend on HTTP.
 package signed
 
 import (
@@ -43,8 +43,8 @@ type States interface {
 type Now struct {
 	Version int64
 	Signed  rotation.Signed // the statement to fetch, or zero if there is none
-	Retires bool            // another version is retiring
-	Spared  int64           // while a rotation goes back, versions below this one are not retiring
+	Retires bool            // a rotation is phasing out another version
+	Spared  int64           // during a rollback, machines on versions below this one need no update
 }
 
 // Want returns the version that a machine should fetch. ok is false if the machine
@@ -56,8 +56,8 @@ func (n *Now) Want(has int64) (version int64, ok bool) {
 	return n.Version, true
 }
 
-// Counted returns the version that machines should hold, and the lowest version
-// that is treated as retiring. Both are 0 if no version is retiring.
+// Counted returns the values for machine.Check.Wanted and Spared: the target version, and the lowest version
+// that the rotation is phasing out. Both are 0 if no version is being phased out.
 func (n *Now) Counted() (wanted, spared int64) {
 	if n == nil || !n.Retires {
 		return 0, 0
@@ -103,9 +103,9 @@ func digestOf(st *wire.Statement) (secret.Digest, error) {
 	return rootDigest(root), nil
 }
 
-// loaded returns the values on the host of a plane, with their versions in the state. "value" is the
-// digest of the value in use. The callback "has" reports whether the value with a given digest is on
-// the host.
+// loaded returns the primary and secondary values in the plane's data directory, with the version numbers that
+// s assigns to them. "value" is the digest of the active value. "has" reports whether the value with a given
+// digest is available locally.
 func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool) (primary rotation.Holding, secondary *rotation.Holding) {
 	known := func(d secret.Digest) int64 {
 		if r := s.Run; s.Running() && d == r.FromDigest {
@@ -116,7 +116,7 @@ func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool)
 		if d == s.Digest && s.Version > 0 {
 			return s.Version
 		}
-		return s.High + 1 // the state does not know the value: a person installed it by hand, or it is the first one
+		return s.High + 1 // an unknown value (the initial one, or a manual change) gets a new version
 	}
 	primary = rotation.Holding{Version: known(value), Digest: value}
 	if !s.Running() {

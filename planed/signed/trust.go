@@ -21,7 +21,7 @@ import (
 // Authority is the plane's certificate authority.
 type Authority interface {
 	Current() *ca.Server
-	// Retire stops trusting these roots and reads the files again.
+	// Retire stops trusting the given roots and reloads the CA files.
 	Retire(roots []*x509.Certificate) error
 }
 
@@ -30,8 +30,7 @@ type Trust struct {
 	Dir       string
 	Store     States
 	Authority Authority
-	// Planes returns an error for a statement that does not name every URL of the
-	// plane.
+	// Planes checks that a signed statement lists all of the plane's URLs.
 	Planes func(*wire.Statement) error
 	Time   func() time.Time
 
@@ -45,7 +44,7 @@ var _ rotation.Material = (*Trust)(nil)
 // Now is the version of the roots that machines should hold.
 func (t *Trust) Now() *Now { return t.now.Load() }
 
-// rootOf returns the one root in a statement.
+// rootOf returns the root certificate in a statement, which must contain exactly one.
 func rootOf(st *wire.Statement) (*x509.Certificate, error) {
 	block, rest := pem.Decode([]byte(st.RootsPEM))
 	if block == nil {
@@ -85,9 +84,8 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	return primary, secondary, func() {}, nil
 }
 
-// Make implements rotation.Material. The root must already be in the data directory, where "planed ca
-// new-root" creates it. Make returns the version and the digest of the root that the person signed to
-// start the running rotation.
+// Make implements rotation.Material. It returns the version and digest of the new root in the rotation's signed
+// statement. It does not create the root; "planed ca new-root" must already have done that.
 func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	h, err := made(t.Store, wire.MaterialTrust, version)
 	if err == nil && t.find(h.Digest) == nil {
@@ -134,9 +132,8 @@ func (t *Trust) digest(version int64) secret.Digest {
 	return secret.Digest{}
 }
 
-// Prove verifies the certificates that the plane presents and issues. For this it
-// trusts only the root that the plane keeps, like a machine after the rotation. It
-// also verifies that the retired root is no longer trusted.
+// Prove checks that the plane's server and machine certificates verify against the remaining root alone, as
+// they must after the rotation. It also checks that the retired root is no longer trusted.
 func (t *Trust) Prove(_ context.Context, retired int64) error {
 	a := t.Authority.Current()
 	kept := t.find(t.digest(t.now.Load().Version))
@@ -168,7 +165,7 @@ func (t *Trust) Erase(keep int64) error {
 	return t.Authority.Retire(t.retired)
 }
 
-// Only reports whether the root of this version is the only one that the authority has.
+// Only reports whether the CA's only root is the one with the given version.
 func (t *Trust) Only(version int64) bool {
 	next, err := datadir.NextRoot(t.Dir)
 	return err == nil && next == nil && rootDigest(t.Authority.Current().Root) == t.digest(version)

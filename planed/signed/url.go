@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// maxFormer is how many former URLs a plane remembers. Statements can name only a
-// limited number, so the oldest is forgotten.
+// maxFormer is how many former URLs a plane remembers. A signed statement must list them all and is limited in
+// size, so the oldest URLs are dropped.
 const maxFormer = 60
 
 // URL is the URL of the plane. It implements rotation.Material.
@@ -47,15 +47,15 @@ type addresses struct {
 	byNumber map[int64]string // URL of each version in use
 	refused  []string         // checks that are sent to these hosts are refused
 	retiring string           // host of the retiring URL
-	coming   string           // host of the new URL in the widen step; an owner must reach the plane there before machines do
-	// abandoned is the URL to which machines were sent before their rotation was aborted. Some may still
-	// use it, so later statements and the plane's certificate must include it.
+	coming   string           // host of the new URL, which an owner must test before machines are sent there
+	// abandoned is the target URL of an aborted rotation. Some machines may still use it, so later statements
+	// and the plane's certificate must include it.
 	abandoned string
 }
 
 var _ rotation.Material = (*URL)(nil)
 
-// NewURL returns the URL of the plane in a data directory.
+// NewURL returns a URL that manages the address of the plane whose data directory is dir.
 func NewURL(dir string, p datadir.Plane, store States) *URL {
 	u := &URL{Dir: dir, Store: store, plane: p}
 	u.now.Store(&addresses{url: p.URL, own: append([]string{p.URL}, p.Former...)})
@@ -88,8 +88,8 @@ func (u *URL) Judge(host string) (retiring, refused bool) {
 	return sameHost(host, p.retiring), slices.ContainsFunc(p.refused, func(h string) bool { return sameHost(host, h) })
 }
 
-// Heard records that an owner reached the plane at this host. It reports whether
-// the rotation was waiting for this.
+// Heard records that an owner's request arrived through the given host name. It reports whether a URL rotation
+// was waiting for this proof that the new URL works.
 func (u *URL) Heard(host string) bool {
 	p := u.now.Load()
 	if !sameHost(host, p.coming) {
@@ -137,8 +137,8 @@ func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hol
 	return primary, secondary, func() { u.Hold(p) }, nil
 }
 
-// Make implements rotation.Material. For a URL, it creates nothing. It returns the version and the
-// digest of the URL that the person signed to start the running rotation.
+// Make implements rotation.Material. There is nothing to create for a URL, so Make just returns the version and
+// digest from the rotation's signed statement.
 func (u *URL) Make(version int64) (rotation.Holding, error) {
 	return made(u.Store, wire.MaterialURL, version)
 }
@@ -160,8 +160,8 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 	return signing.Holding, err
 }
 
-// Apply implements rotation.Material. From now on, the plane refuses checks at URLs that the state
-// does not accept.
+// Apply implements rotation.Material. It makes the plane reject checks sent to URLs that have been retired in
+// s.
 func (u *URL) Apply(s rotation.State) (versions []int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -189,7 +189,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		}
 		accepted = append(accepted, own[i])
 		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.To {
-			// Machines are sent to the new URL only after a person reached it.
+			// Send machines to the new URL only after an owner has successfully connected to it.
 			if p.coming = hostOf(own[i]); u.heard != p.coming {
 				continue
 			}

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// auditScan is how many entries Audit reads in one transaction. An open read
-// transaction prevents the file from reusing pages.
+// auditScan is how many entries Audit reads in one transaction. The limit keeps transactions short, because
+// bbolt cannot reuse freed pages while a read transaction is open.
 const auditScan = auditSpan
 
 // Audit returns the entries that the filter selects, oldest first.
@@ -40,7 +40,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 // number at which to continue.
 func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next uint64, err error) {
 	who := "machine:" + f.Machine
-	next = a.Head.Seq + 1 // if there are no further entries
+	next = a.Head.Seq + 1 // the result if the scan reaches the end of the log
 	err = s.db.View(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketAudit).Cursor()
 		read := 0
@@ -54,7 +54,7 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				return nil
 			}
 			read++
-			if !bytes.Contains(v, []byte(f.Machine)) { // much quicker than decoding
+			if !bytes.Contains(v, []byte(f.Machine)) { // cheap prefilter that avoids decoding most entries
 				continue
 			}
 			e, err := ledger.DecodeEntry(v)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// auditSpan is how many consecutive audit entries share one time in auditTimes.
+// auditSpan is the granularity of the auditTimes index, which keeps one timestamp per this many audit entries.
 const auditSpan = 1024
 
 // auditTimes lets a search by time skip the old parts of the audit log. A binary search would miss entries,

@@ -76,7 +76,7 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 
 // clear deletes all records of a bucket, and returns how many it deleted.
 func (t *tx) clear(bucket []byte) int {
-	var keys [][]byte // the bucket must not change while it is read
+	var keys [][]byte // collect the keys first: deleting during iteration is unsafe
 	c := t.Bucket(bucket).Cursor()
 	for k, _ := c.First(); k != nil; k, _ = c.Next() {
 		keys = append(keys, bytes.Clone(k))

@@ -18,8 +18,8 @@ import (
 // metaBackup is the key that holds the time of a backup. Only backup files have this key.
 var metaBackup = []byte("backup")
 
-// BackupError is the error for opening a backup file as the store of a plane. In
-// such a store, everything that was deleted since the backup would work again.
+// BackupError is returned on an attempt to open a backup file as a live store. Using a backup directly would
+// revive every machine and token that was deleted after it was taken.
 type BackupError struct {
 	Path string
 	At   time.Time

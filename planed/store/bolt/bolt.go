@@ -54,7 +54,7 @@ var (
 	metaAlive  = []byte("alive") // when the plane was last known to be running
 )
 
-// Options are the options of Open. The zero value is for a running plane.
+// Options are the options of Open. The zero value is suitable for planed serve.
 type Options struct {
 	Create bool // create the file if it does not exist
 	// Offline opens the store for maintenance while the plane is stopped. The store then leaves the recorded
@@ -67,8 +67,8 @@ type Options struct {
 	Now           func() time.Time // nil means time.Now; several goroutines call it
 	// Backup lets Open accept a backup file. A restore sets this option.
 	Backup bool
-	// Fenced lets Open accept a file that it would otherwise refuse with ErrFenced. A move between stores sets
-	// this option.
+	// Fenced lets Open accept a file that it would otherwise refuse with ErrFenced. planed migrate sets this
+	// option.
 	Fenced bool
 	// Unloaded skips loading the machines into memory, so that a store of any size can be verified, copied or
 	// restored. Requests from machines and the store.Lists methods then behave as if the store were empty.
@@ -94,7 +94,7 @@ type Store struct {
 	uses    [3]uses // one per kind of material, indexed like ledger.Kinds
 	planes  replicas
 
-	// Only the writer uses these fields.
+	// Only the writer goroutine uses these fields.
 	head wire.AuditHead
 	next uint32
 	free []uint32
@@ -108,7 +108,8 @@ type Store struct {
 	queue   chan *op
 	written chan struct{} // closed when the writer has ended
 	stop    context.CancelFunc
-	// stopping makes the last flush record the time even if nothing changed.
+	// stopping is set during shutdown. It makes the final flush save the shutdown time even if nothing else
+	// changed.
 	stopping atomic.Bool
 	shared   sharedRecords
 	flushed  chan struct{} // closed when the flusher has ended
@@ -222,7 +223,7 @@ func (s *Store) prepare(create bool) error {
 		return &store.NewerError{Path: s.path, Has: has, Max: formatPruned}
 	case has >= format && s.hasBuckets(buckets...):
 		return nil
-	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // every format has these
+	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // these buckets exist in every format version
 		return &store.DamagedError{Path: s.path, Problem: "the table of machines, persons or audit entries is missing"}
 	case has == 0 && !create:
 		return fmt.Errorf("cannot open the store: %s is not the store of a plane", s.path)
@@ -248,7 +249,7 @@ func (s *Store) hasBuckets(names ...[]byte) (all bool) {
 
 // load builds the rest of the in-memory state from the file.
 func (s *Store) load(rows *loader) (err error) {
-	// An unreadable part of a mapped file causes a memory fault.
+	// An I/O error in the memory-mapped file causes a memory fault. Turn it into a recoverable panic.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		switch p := recover().(type) {
@@ -311,7 +312,7 @@ func (t *tx) allocate() (index uint32) {
 	return index
 }
 
-// grow adds pages until there is one for every index in use.
+// grow extends s.pages, which holds the last-check times, to cover all row indexes below "next".
 func (s *Store) grow(next uint32) {
 	pages := *s.pages.Load()
 	for uint32(len(pages))*perPage < next {
@@ -354,7 +355,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 // aliveEvery is how often an idle plane records that it is still running.
 const aliveEvery = 30 * time.Second
 
-// Flush writes the times of plain checks, and records that the plane is still running.
+// Flush saves the last-check times that are buffered in memory, and records that the plane is still running.
 func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
@@ -367,8 +368,8 @@ func (s *Store) flushTimes(ctx context.Context) error {
 		now := s.opts.Now()
 		idle := true
 		for n, p := range *s.pages.Load() {
-			// Clear the flag before reading the values, so that a check in between
-			// sets it again.
+			// Clear the dirty flag before reading the page, so that a concurrent check marks the page dirty
+			// again.
 			if !p.dirty.Swap(false) {
 				continue
 			}

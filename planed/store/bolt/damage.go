@@ -21,7 +21,7 @@ import (
 // ErrInUse is the error for a file that another process has open. Callers append the path to the message.
 var ErrInUse = errors.New("another process uses")
 
-// openFile opens the file with bbolt and explains its errors.
+// openFile opens the file with bbolt and translates bbolt's errors into user-facing ones.
 func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly})
 	switch {

@@ -3,13 +3,11 @@
 //
 // # Layout
 //
-// The file holds all data. A plain check is a check that changes no row. Memory
-// holds a copy of what a plain check needs to know about its machine: its digests,
-// its run of agentd, the digest of its last body, and its open requests. The
-// machines are divided into shards. For a plain check, the store locks one shard,
-// compares the check with this copy, and changes only a sequence number and a time. No
-// lock is held during I/O. Presence is computed when somebody reads it, so there are no
-// timers.
+// The file holds all data. A plain check is a check that changes no row. Memory holds a copy of what a plain
+// check needs to know about its machine: its digests, its agentd instance ID, the digest of its last body, and
+// its open requests. The machines are divided into shards. For a plain check, the store locks one shard,
+// compares the check with this copy, and changes only a sequence number and a time. No lock is held during I/O.
+// Presence is computed when somebody reads it, so there are no timers.
 //
 // The times of the last checks are in pages of 448 machines, both in memory and in
 // the file. Every few seconds, the store writes the changed pages together. 100,000
@@ -21,10 +19,9 @@
 // Approval requests are kept in memory, too. Strangers can send any number of them, so the store does not write
 // each one immediately, but flushes them together with the check times.
 //
-// Everything else is durable before it is answered. One goroutine, the writer,
-// collects operations for up to two milliseconds and commits them in one
-// transaction. A thousand machines that change at once therefore cost only a few
-// fsyncs.
+// All other changes reach the disk before the caller gets a response. One goroutine, the writer, collects
+// operations for up to two milliseconds and commits them in one transaction. A thousand machines that change at
+// once therefore cost only a few fsyncs.
 //
 // # Why memory and file agree
 //

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// waiting holds the requests for approval. Anybody can send a request, so none waits for the disk. Flush writes
-// the requests. Approvals and denials go through the writer.
+// waiting holds pending enrollment requests in memory. These requests are unauthenticated, so they are saved in
+// batches by Flush instead of causing one disk write each. Approvals and denials are committed immediately.
 type waiting struct {
 	mu      sync.Mutex
 	pending enroll.Table
@@ -99,7 +99,7 @@ func (t *tx) Decided(r *enroll.Waiting) {
 	t.del(bucketEnrollment, []byte(r.Code.Hex()))
 }
 
-// Poll returns the decision about a waiting machine.
+// Poll returns the status of a machine's enrollment request, identified by the digest of its poll secret.
 func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (store.Polled, error) {
 	if s.waiting.polled(poll, now) {
 		return store.Polled{}, nil

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Import adds new rows and their audit events in one transaction. It does not check permissions. The benchmark
-// of lists uses it, because a million single admissions take too long.
+// Import adds new rows and their audit events in one transaction. It does not check permissions. It exists for
+// benchmarks, where admitting a million machines one by one would take too long.
 func (s *Store) Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error {
 	return s.submit(ctx, func(t *tx) error {
 		for _, r := range rows {

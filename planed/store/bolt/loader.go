@@ -20,8 +20,8 @@ type loader struct {
 	commit uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
-	// pages initially holds the issue time of each credential that has been used. The finish method replaces
-	// these values with the times of the last checks.
+	// pages holds the machines' last-check times. Until the finish method loads them, it holds a fallback: the
+	// issue time of each machine's credential, if that credential has been used.
 	pages []*page
 	used  slotSet
 	err   error // the first error from decoding a row
@@ -36,8 +36,8 @@ type rowBatch struct {
 
 const (
 	rowBatchBytes = 64 << 10
-	// maxSlot limits slot numbers, so that a damaged row cannot exhaust memory. No host can serve this many
-	// machines from one file.
+	// maxSlot is the limit for a row's slot number, so that a corrupt number cannot cause a huge allocation. It
+	// is far above any realistic fleet size.
 	maxSlot = 1 << 27
 )
 
@@ -133,8 +133,8 @@ func (l *loader) finish(t *bbolt.Tx) error {
 		case seen != 0:
 			at.Store(seen)
 		case at.Load() != 0:
-			// A crash has lost the machine's first check. Use the later of two times: when the credential
-			// was issued, and when the plane was last known to be running.
+			// The machine has checked, but the time was lost in a crash. Estimate it as the later of the
+			// credential's issue time and the time when the plane was last known to be running.
 			at.Store(max(at.Load(), s.epochs.now.Alive.UnixMicro()))
 		}
 	}

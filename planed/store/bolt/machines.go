@@ -24,7 +24,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (store.Checked, error)
 	return s.CheckRow(ctx, c, out)
 }
 
-// checkInMemory answers the checks that change no row. It does not use Visit, which would allocate memory.
+// checkInMemory is the fast path for checks that do not modify the machine's row. It bypasses Visit to avoid
+// allocating.
 func (s *Store) checkInMemory(c *store.Check) (store.Checked, bool, error) {
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
@@ -36,7 +37,7 @@ func (s *Store) checkInMemory(c *store.Check) (store.Checked, bool, error) {
 	return out, done, err
 }
 
-// note records a request's check time and its uses of retiring material.
+// note records, in memory, when the machine checked and whether it used a value that is being rotated out.
 func (s *Store) note(index uint32, trace ledger.Trace, at time.Time) {
 	if trace.Heard {
 		s.heard(index, at)
@@ -60,7 +61,7 @@ func (s *Store) Known(id string, by machine.Proof) bool {
 	return by.Judge(row) != identity.Unknown
 }
 
-// recall sets the fields of a row that are only in memory.
+// recall fills in the fields of r that are kept in memory instead of in the stored record.
 func (s *Store) recall(r *machine.Row, index uint32) {
 	r.LastCheck = s.lastHeard(index)
 	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].of(index), s.uses[1].of(index), s.uses[2].of(index)
@@ -119,7 +120,7 @@ func (t *tx) Owns(person string) (bool, error) {
 	found := false
 	err := t.Bucket(bucketMachine).ForEach(func(k, v []byte) error {
 		if found || !bytes.Contains(v, hint) {
-			return nil // do not decode this row, because decoding all rows would take the writer too long
+			return nil // skip the expensive decoding, which would stall the writer goroutine
 		}
 		r, _, err := ledger.DecodeMachine(string(k), v)
 		found = err == nil && r.Deleted == nil && r.Owner == person
@@ -146,9 +147,9 @@ func (t *tx) AddMachine(r *machine.Row) {
 // CountMachines implements store.Machines.
 func (s *Store) CountMachines() int { return int(s.living.Load()) }
 
-// chunk is how many rows EachMachine reads in one transaction. An open read transaction prevents the file from
-// reusing pages, so none is open while rows are sent to a slow client. Many clients can be slow at the same
-// time, and a row can be 64 KB, so chunks must be small.
+// chunk is how many rows EachMachine reads per transaction. The rows are buffered so that a slow client cannot
+// hold a transaction open, which would keep bbolt from reusing freed pages. The number is small because a row
+// can take 64 KB and many clients can be reading at once.
 const chunk = 64
 
 // EachMachine calls f for every machine that is not deleted.

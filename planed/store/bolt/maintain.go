@@ -41,9 +41,9 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 // maxProblems is how many problems Verify describes. Further problems are only counted.
 const maxProblems = 100
 
-// Verify reads the whole file. The file must not change while its pages are validated, so that step runs in the
-// writer. This blocks other changes, for several seconds if there are 100,000 machines. Plain checks do not
-// wait.
+// Verify checks the consistency of the whole file and returns the problems found. Page validation runs in the
+// writer goroutine so that the file cannot change meanwhile. With 100,000 machines, this blocks writes for
+// several seconds. Checks that modify no row are unaffected.
 func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	var problems []string
 	more := 0
@@ -161,8 +161,8 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 		}
 		for _, id := range gone {
 			t.del(bucketMachine, []byte(id))
-			// Do not reuse the index of the row before the store is opened again, because a running
-			// check can still write to its slot.
+			// Leave the row's index unused until the store is reopened, because an in-flight check could still
+			// write its timestamp at that index.
 			t.after = append(t.after, func() { s.cool(id); s.tombstones.Add(-1) })
 		}
 		return nil

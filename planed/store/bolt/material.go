@@ -51,12 +51,12 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 	return names, nil
 }
 
-// Since returns when the file was opened. Earlier uses that were not flushed are
-// lost.
+// Since implements rotation.Store. It returns when the file was opened, because a crash may have lost usage
+// counts from before then.
 func (s *Store) Since() time.Time { return s.Epoch().Opened }
 
-// replicas are the running planes that use this store. Only one plane can open the
-// file, so its reports are kept in memory only.
+// replicas holds this process's rotation reports. They need not be persisted, because a bbolt store has no
+// other replicas that could read them.
 type replicas struct {
 	mu sync.Mutex
 	of map[string]rotation.Replica // by kind of material
@@ -73,8 +73,8 @@ func (s *Store) Report(_ context.Context, r rotation.Replica) error {
 	return nil
 }
 
-// Replicas returns this plane if it has reported since the given time. There is never another one,
-// because only one plane can open the file.
+// Replicas returns this process's rotation report, unless it is older than "since". A bbolt store has no other
+// replicas, because only one process can open the file.
 func (s *Store) Replicas(_ context.Context, kind string, since time.Time) ([]rotation.Replica, error) {
 	s.planes.mu.Lock()
 	defer s.planes.mu.Unlock()

@@ -47,7 +47,8 @@ func tokenOf(db *bbolt.DB) (token string) {
 	return token
 }
 
-// Fence marks the file so that no plane serves it, and records the token. An empty token removes the fence.
+// Fence marks the file so that planed refuses to use it as a live store. The token identifies the migration. An
+// empty token removes the mark.
 func (s *Store) Fence(token string) error {
 	return s.submit(context.Background(), func(t *tx) error { return t.fence(token) })
 }

@@ -35,7 +35,7 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 	return err
 }
 
-// warmOrders updates memory after the queue of a machine has changed.
+// warmOrders updates the in-memory summary of a machine's order queue after the queue has changed.
 func (s *Store) warmOrders(machine string, q ledger.Queued) {
 	sh, h := s.hot(machine)
 	defer sh.mu.Unlock()

@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// The oldest audit entries can be removed. The first transaction removes nothing. It only records the removal
-// in the log itself, together with the hash of the last entry to remove. Further transactions then remove the
-// entries in groups, oldest first, so that no transaction needs much memory. A crash partway through leaves a
-// valid log, and the next removal deletes the leftover entries.
+// Pruning the audit log takes several transactions. The first one only appends an audit entry that announces
+// the pruning and contains the hash of the last entry to remove. Further transactions then remove the entries
+// in groups, oldest first, so that no transaction needs much memory. A crash partway through leaves a valid
+// log, and the next removal deletes the leftover entries.
 //
 // An older planed does not know that entries can be removed, and would report the log as damaged. The file is
 // therefore marked as formatPruned, which an older planed refuses to open.
@@ -26,7 +26,7 @@ const pruneGroup = 2000
 
 var (
 	metaPruned = []byte("audit_pruned") // the last removed entry, as wire.AuditHead
-	metaLogged = []byte("audit_bytes")  // an entry's number, and the size of all entries up to it
+	metaLogged = []byte("audit_bytes")  // a sequence number, and the log's size up to that entry
 )
 
 // PruneAudit implements store.Auditor.
@@ -92,8 +92,8 @@ func prunedHead(t *bbolt.Tx) (wire.AuditHead, error) {
 	return head, nil
 }
 
-// putLogged writes the size of the log. An older planed does not update it, so the
-// size is stored together with the number of the last entry that it includes.
+// putLogged saves the audit log's size, together with the sequence number of its last entry. The number lets
+// loadLogged detect entries appended by an older planed, which does not maintain the size.
 func (t *tx) putLogged() error {
 	v := binary.BigEndian.AppendUint64(nil, t.head.Seq)
 	return t.put(bucketMeta, metaLogged, binary.BigEndian.AppendUint64(v, uint64(t.logged)))

@@ -10,7 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// sharedRecords are kept in memory, because only one process can open the file.
+// sharedRecords holds the records of the store.Replicas interface. Memory is sufficient, because a bbolt store
+// has only one replica.
 type sharedRecords struct {
 	sync.Mutex
 	byName map[string]store.Record

@@ -25,7 +25,7 @@ func keyOf(id string) (k key, ok bool) {
 
 func idOf(k key) string { return wire.MachineIDPrefix + string(k[:]) }
 
-// hot is the copy of a row in memory.
+// hot is the part of a machine's row that is cached in memory.
 type hot struct {
 	ledger.Hot
 	index uint32 // the machine's slot in Store.pages
@@ -38,7 +38,7 @@ const (
 
 type shard struct {
 	mu    sync.Mutex
-	at    map[key]uint32 // position in slabs
+	at    map[key]uint32 // each machine's position in "slabs"
 	slabs []*[perSlab]hot
 	used  uint32
 	free  []uint32
@@ -85,7 +85,7 @@ func (s *Store) hot(id string) (*shard, *hot) {
 	return sh, sh.find(k)
 }
 
-// warm updates memory after a row was committed.
+// warm updates the in-memory copy of a machine's row after a commit.
 func (s *Store) warm(r *machine.Row, index uint32) {
 	k, ok := keyOf(r.ID)
 	if !ok || s.opts.Unloaded {
@@ -154,7 +154,7 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certi
 	return out, nil
 }
 
-// cool removes a dropped tombstone from memory.
+// cool evicts a deleted machine from memory once its tombstone has been pruned.
 func (s *Store) cool(id string) {
 	k, ok := keyOf(id)
 	if !ok {

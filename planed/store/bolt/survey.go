@@ -23,7 +23,7 @@ const (
 
 	longFreelist = 0xffff // marks a free list whose real count is in its first word
 	noFreelist   = ^uint64(0)
-	maxDepth     = 64 // far more than a real tree has
+	maxDepth     = 64 // recursion limit, far above the depth of any valid tree
 )
 
 // A survey validates the structure of a bbolt file by reading its pages directly.
@@ -58,12 +58,12 @@ type survey struct {
 
 // subtree tracks the progress of validating one bucket.
 type subtree struct {
-	name  string // "" for the list of buckets
+	name  string // the bucket's name, or "" for the root bucket
 	last  []byte // the most recent leaf key
 	floor []byte // the most recent branch key, a lower bound for the keys that follow
 
 	leafDepth int        // the depth of the first leaf, or 0 before it is read
-	open      *postponed // the latest postponed leaf; the next branch key becomes its upper bound
+	open      *postponed // the leaf most recently queued for sweep; the next branch key is its upper bound
 }
 
 func (s *survey) found(format string, args ...any) {
@@ -173,7 +173,8 @@ func (s *survey) lost(t *subtree, part string) {
 	}
 }
 
-// elements returns the number of elements in a page, if it is a page of this kind.
+// elements returns the number of elements in a page. ok is false unless the page is a valid page of the given
+// kind.
 func elements(page []byte, kind uint64) (count uint64, ok bool) {
 	if len(page) < headerSize || u16(page[8:]) != kind {
 		return 0, false

@@ -16,8 +16,8 @@ type postponed struct {
 	floor, ceiling []byte // the keys must be in [floor, ceiling); the last leaf has no ceiling
 }
 
-// postpone is called for each child of a branch, with the child's key in t.floor. It reports whether it has
-// queued the child for survey.sweep.
+// postpone tries to queue a child of a branch page for survey.sweep to read later, and reports whether it did.
+// t.floor must hold the child's key.
 func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 	if !s.inFileOrder || t.name == "" {
 		return false
@@ -60,7 +60,7 @@ func (r *readAhead) ReadAt(b []byte, at int64) (int, error) {
 	if end := at + int64(len(b)); at < r.from || end > r.to {
 		n, _ := r.file.ReadAt(r.buffer[:], at)
 		if r.from, r.to = at, at+int64(n); end > r.to {
-			return r.file.ReadAt(b, at) // retry without read-ahead, in case the error was in other bytes
+			return r.file.ReadAt(b, at) // retry without read-ahead: the error may lie outside the requested range
 		}
 	}
 	return copy(b, r.buffer[at-r.from:]), nil

@@ -19,8 +19,8 @@ import (
 // The "uses" type tracks which clients still present the retiring version of one kind of material. Counting only
 // updates a page in memory. The pages are created on demand and flushed every few seconds.
 type uses struct {
-	// prefix is the prefix of the keys in the bucket. It is empty for the gate token, whose keys predate the
-	// other materials.
+	// prefix distinguishes this material's keys in the "uses" bucket. It is empty for the gate token, for
+	// compatibility with older files.
 	prefix string
 	mu     sync.Mutex // guards page creation and the fields "callers" and "dirty"
 	pages  atomic.Pointer[[]*usePage]
@@ -29,16 +29,16 @@ type uses struct {
 	dirty   bool // the callers map has unflushed changes
 }
 
-// usePage holds counts, and times in microseconds since 1970.
+// usePage records, for a range of machines, how often each one used the retiring version and when it last did
+// (in Unix microseconds).
 type usePage struct {
 	dirty atomic.Bool
 	count [perPage]atomic.Int64
 	last  [perPage]atomic.Int64
 }
 
-// callerKey marks the keys of callers in the bucket. Such a key consists of the prefix,
-// callerKey and the path. The key of a page consists of the prefix and the four bytes of the
-// page number.
+// callerKey distinguishes the two kinds of keys in the "uses" bucket. Counts for unidentified callers are
+// stored under prefix + callerKey + API path. Counts for machines are stored under prefix + 4-byte page number.
 const callerKey = "path:"
 
 func (s *Store) usesOf(kind string) *uses { return &s.uses[max(0, slices.Index(ledger.Kinds, kind))] }
@@ -83,7 +83,7 @@ func (u *uses) all() []*usePage {
 	return nil
 }
 
-// page returns the page that contains an index, creating the page if necessary.
+// page returns the usePage for the machine with the given row index, creating the page if necessary.
 func (u *uses) page(index uint32) *usePage {
 	n := int(index / perPage)
 	if all := u.all(); n < len(all) && all[n] != nil {
@@ -115,7 +115,7 @@ func (u *uses) of(index uint32) (g machine.Uses) {
 	return g
 }
 
-// forget resets the counts at an index, so that a new machine can reuse it.
+// forget clears the usage counts for a row index, so that a new machine can reuse the index.
 func (u *uses) forget(index uint32) {
 	all := u.all()
 	if n := int(index / perPage); n < len(all) && all[n] != nil {
@@ -125,7 +125,7 @@ func (u *uses) forget(index uint32) {
 	}
 }
 
-// used counts a use by a machine.
+// used records that the machine with the given row index presented the retiring version.
 func (u *uses) used(index uint32, now time.Time) {
 	p := u.page(index)
 	p.count[index%perPage].Add(1)
@@ -133,7 +133,7 @@ func (u *uses) used(index uint32, now time.Time) {
 	p.dirty.Store(true)
 }
 
-// MachineUsed counts a use by a machine that proved its identity.
+// MachineUsed records that an authenticated machine presented the retiring version of a material.
 func (s *Store) MachineUsed(kind, id string, now time.Time) {
 	sh, h := s.hot(id)
 	defer sh.mu.Unlock()
@@ -156,7 +156,7 @@ func (s *Store) CallerUsed(kind, path string, now time.Time) {
 	u.callers[path], u.dirty = c, true
 }
 
-// Callers returns the uses by unidentified callers, sorted by API path.
+// Callers returns how often unidentified callers presented the retiring version, sorted by API path.
 func (s *Store) Callers(_ context.Context, kind string) ([]rotation.Caller, error) {
 	u := s.usesOf(kind)
 	u.mu.Lock()
@@ -194,10 +194,10 @@ func (u *uses) load(t *bbolt.Tx) error {
 	})
 }
 
-// flush writes what has changed, within the transaction of Flush.
+// flush saves the changed usage counts. It runs inside Store.Flush's transaction.
 func (u *uses) flush(t *tx) (some bool, err error) {
 	for n, p := range u.all() {
-		// Clear the flag before reading the values, as in Store.Flush.
+		// Clear the dirty flag before reading the page, so that a concurrent update marks the page dirty again.
 		if p == nil || !p.dirty.Swap(false) {
 			continue
 		}
@@ -224,9 +224,9 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 	return true, nil
 }
 
-// reset removes all counts, because another version is retiring from now on. A use that is counted between the
-// commit and the update of memory is forgotten too. That is harmless: either the use belongs to the previous
-// version, or the machine repeats it with its next check.
+// reset clears all usage counts when a different version starts to retire. It can also drop a use that is
+// recorded just after the commit. That is harmless: either the use was of the previous version, or the
+// machine's next check records it again.
 func (u *uses) reset(t *tx) error {
 	var keys [][]byte
 	err := t.Bucket(bucketUses).ForEach(func(k, _ []byte) error {
