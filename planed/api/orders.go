@@ -117,7 +117,7 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	switch f.State {
 	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
-		return f, fmt.Errorf("%.64q is not a valid order state", f.State)
+		return f, fmt.Errorf("%.64q is not a state that an order can have", f.State)
 	}
 	switch {
 	case f.Machine != "" && !wire.IsMachineID(f.Machine):
