@@ -204,7 +204,9 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			w := newWorld(t)
 			w.set(off)
 			w.start()
-			s := w.status("clock_skew at the machine", func(s wire.AgentStatus) bool { return slices.ContainsFunc(s.Blockers, skewed) })
+			s := w.status("clock_skew at the machine", func(s wire.AgentStatus) bool {
+				return s.LastCheck != nil && slices.ContainsFunc(s.Blockers, skewed)
+			})
 			n := 0
 			for _, b := range s.Blockers {
 				if b.Code == "clock_skew" {
@@ -301,6 +303,11 @@ func TestResumeFromSnapshotWaitsForClock(t *testing.T) { // R22, R27
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
+	// The plane shows the new generation before agentd has renamed its file.
+	w.await("the promotion on disk", func() bool {
+		_, err := os.Lstat(filepath.Join(w.data, "credential.next"))
+		return os.IsNotExist(err)
+	})
 	before, err := os.ReadFile(filepath.Join(w.data, "credential"))
 	if err != nil {
 		t.Fatal(err)
