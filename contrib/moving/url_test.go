@@ -24,6 +24,19 @@ func postCheck(t *testing.T, url string) int {
 	return resp.StatusCode
 }
 
+// rollURL starts a rotation that the machine "asleep" holds up. The first step ends only after fleet
+// has reached the new URL, so the command is repeated if its timeout came first.
+func (w *world) rollURL(to string) {
+	w.t.Helper()
+	w.poll("fleet to reach the new URL", func() error {
+		w.fails(8, "asleep", "rotate", "url", "--to", to, "--timeout", "5s", "--key", w.key)
+		if r := w.rotation("url"); r.Step == wire.StepWiden {
+			return errorf("step %s", r.Step)
+		}
+		return nil
+	})
+}
+
 // TestURLRotation gives the plane another URL with a second listener and kills the plane
 // during the rotation. One machine is down, and one has no signers and refuses the new URL.
 // In the end the old URL is refused, and the machine that was down returns by itself.
@@ -44,7 +57,7 @@ func TestURLRotation(t *testing.T) { // R26
 	w.fails(2, "--to", "rotate", "url")
 	w.fails(2, "https://", "rotate", "url", "--to", "http://"+second)
 	w.fails(9, "already has this URL", "rotate", "url", "--to", old)
-	w.fails(8, "asleep", "rotate", "url", "--to", to, "--timeout", "5s", "--key", w.key)
+	w.rollURL(to)
 	awake.at(to, 2)
 	certified.at(to, 2)
 	w.plane.end(syscall.SIGKILL)
@@ -147,7 +160,7 @@ func TestURLRotationAbort(t *testing.T) { // R26
 	w.must("fleet", "rotate", "url", "--abort", "--timeout", "2m")
 
 	d := openDoor(t, strings.Replace(strings.TrimPrefix(w.url, "https://"), "localhost", "127.0.0.1", 1))
-	w.fails(8, "asleep", "rotate", "url", "--to", d.url(), "--timeout", "5s", "--key", w.key)
+	w.rollURL(d.url())
 	awake.at(d.url(), 3)
 	d.shut()
 	w.must("fleet", "rotate", "url", "--abort", "--timeout", "2m", "--key", w.key)
