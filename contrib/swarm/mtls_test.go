@@ -82,7 +82,14 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 			t.Fatal(err)
 		}
 	}
-	rows := await(t, client, n, is(wire.KindMTLS))
+	// The plane accepts a certificate before the machine makes it the current one.
+	index := map[string]int{}
+	for i, m := range s.Machines {
+		index[m.ID] = i
+	}
+	rows := await(t, client, n, func(m wire.Machine) bool {
+		return is(wire.KindMTLS)(m) && s.Machines[index[m.ID]].Certs.Current() != nil
+	})
 	for _, m := range s.Machines {
 		if h := m.Certs.Current(); h == nil || !time.Now().Before(h.Expires) {
 			t.Errorf("%s has credential %+v and no valid certificate", m.ID, rows[m.ID].Credential)
