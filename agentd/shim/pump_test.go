@@ -77,9 +77,14 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	defer w.Close()
 	wrote := 0
 	write := func(n int) {
-		w.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the pipe can be smaller than pipeSize
-		n, _ = w.Write(make([]byte, n))
-		wrote += n
+		for {
+			w.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the pipe can be smaller than pipeSize
+			// On a busy computer, the deadline can pass before the write begins.
+			if took, err := w.Write(make([]byte, n)); took > 0 || !os.IsTimeout(err) {
+				wrote += took
+				return
+			}
+		}
 	}
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
 	write(spool.MaxRecord) // a full record, so that the pump makes the pipe larger
