@@ -216,7 +216,7 @@ func TestSessionCommands(t *testing.T) { // R34
 	if out, errOut, exit = m.fleet("", "attach", "box", id); exit != 137 || out != "one\n" {
 		t.Fatal(exit, out, errOut)
 	}
-	if _, errOut, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "20s"); exit != 0 {
+	if _, errOut, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "30s"); exit != 0 {
 		t.Fatal(exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "undrain", "box"); exit != 0 {

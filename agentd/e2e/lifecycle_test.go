@@ -129,7 +129,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 		t.Fatal(err)
 	}
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "generation 2", isRotated)
 	m.must("", "stop")
 	p.Await(t, "the last check", func(s seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
 	m.kill()

@@ -149,7 +149,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 		m.signed(p, a, key, "input", `cat; echo "$GREETING"; pwd; exit 3`, func(o *wire.Order) {
 			o.Input, o.Env, o.Dir = []byte("from the order\n"), map[string]wire.Exact{"GREETING": "hello"}, "/usr"
 		}),
-		m.signed(p, a, key, "slow", "trap '' TERM; (trap '' TERM; sleep 1000) & sleep 1000", func(o *wire.Order) { o.TimeoutS = 1 }),
+		m.signed(p, a, key, "slow", "trap '' TERM; (trap '' TERM; sleep 1000) & sleep 1000", func(o *wire.Order) { o.TimeoutS = 5 }),
 		m.signed(p, a, key, "nowhere", "true", func(o *wire.Order) { o.Workspace = "missing" }),
 	)
 	m.waitFor("the ends of the orders", func() bool {

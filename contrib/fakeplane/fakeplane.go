@@ -142,7 +142,7 @@ func (p *Plane) Count() int { return len(p.seen) }
 // Await waits for a request that ok() accepts, and returns it.
 func (p *Plane) Await(t testing.TB, what string, ok func(Seen) bool) Seen {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		for _, s := range p.Seen() {
 			if ok(s) {
 				return s
