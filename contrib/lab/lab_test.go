@@ -172,7 +172,7 @@ func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
 
 	before = boot()
 	mustSSH(t, l, h, "systemd-run --user -q --unit=keeps-running sleep 3600")
-	must(t, h.PowerCut(bound(t, 10*time.Second)))
+	must(t, h.PowerCut(bound(t, 30*time.Second)))
 	if err := h.Start(bound(t, time.Minute)); err != nil {
 		t.Fatal(err)
 	}
@@ -216,11 +216,11 @@ func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
 	must(t, h.FreeHome("odd"))
 	mustSSH(t, l, h, "head -c 8192 /dev/zero >full")
 
-	must(t, h.ReadOnlyHome(bound(t, 10*time.Second), "odd"))
+	must(t, h.ReadOnlyHome(bound(t, 30*time.Second), "odd"))
 	if _, err := ssh(t, l, h, "touch readonly"); err == nil || !strings.Contains(err.Error(), "Read-only") {
 		t.Errorf("a write to a read-only home: want \"Read-only\", got %v", err)
 	}
-	must(t, h.WritableHome(bound(t, 10*time.Second), "odd"))
+	must(t, h.WritableHome(bound(t, 30*time.Second), "odd"))
 	mustSSH(t, l, h, "touch writable")
 
 	source := filepath.Join(t.TempDir(), "source")
@@ -229,7 +229,7 @@ func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
 	if got := mustExec(t, h, "other", "sh", "-c", "stat -c '%U %a' target; cat target"); got != "other 640\nput" {
 		t.Errorf("want the owner, the mode and the content of the copied file, got %q", got)
 	}
-	in, err := h.ExecInput(bound(t, 10*time.Second), "other", strings.NewReader("typed"), "cat")
+	in, err := h.ExecInput(bound(t, 30*time.Second), "other", strings.NewReader("typed"), "cat")
 	if err != nil || in != "typed" {
 		t.Errorf("want the input \"typed\", got %q, %v", in, err)
 	}

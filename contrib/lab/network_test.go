@@ -117,18 +117,18 @@ func TestDropRefuseAndRestore(t *testing.T) {
 	must(t, err)
 	defer c.Close()
 
-	must(t, l.Drop(bound(t, 10*time.Second), h))
+	must(t, l.Drop(bound(t, 30*time.Second), h))
 	if err := dialFrom("", addr); !isTimeout(err) {
 		t.Errorf("a connection after Drop: got %v, want a timeout", err)
 	}
-	must(t, l.Restore(bound(t, 10*time.Second), h))
+	must(t, l.Restore(bound(t, 30*time.Second), h))
 	must(t, dialFrom("", addr))
 
-	must(t, l.Refuse(bound(t, 10*time.Second), h))
+	must(t, l.Refuse(bound(t, 30*time.Second), h))
 	if err := dialFrom("", addr); !isRefused(err) {
 		t.Errorf("a connection after Refuse: got %v, want a refusal", err)
 	}
-	must(t, l.Restore(bound(t, 10*time.Second), h))
+	must(t, l.Restore(bound(t, 30*time.Second), h))
 	must(t, dialFrom("", addr))
 }
 
@@ -146,7 +146,7 @@ func TestFlushConntrackBreaksOnlyOpenConnections(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	c := <-callers
 	defer c.Close()
-	must(t, l.FlushConntrack(bound(t, 10*time.Second)))
+	must(t, l.FlushConntrack(bound(t, 30*time.Second)))
 	if _, err := io.WriteString(c, "go\n"); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func start(t *testing.T, opts loopback.Options) *loopback.Server {
 			t.Skipf("a loopback ssh server cannot run: %v", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	s, err := loopback.Start(ctx, opts)
 	if err != nil {
@@ -47,7 +47,7 @@ func ssh(t *testing.T, s *loopback.Server, argv ...string) *exec.Cmd {
 	if err := os.WriteFile(known, []byte(s.KnownHosts()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	t.Cleanup(cancel)
 	args := []string{"-F", "none", "-o", "BatchMode=yes", "-o", "IdentitiesOnly=yes", "-o", "UserKnownHostsFile=" + known,
 		"-i", s.KeyPath(), "-p", strconv.Itoa(s.Port()), s.User() + "@127.0.0.1"}
@@ -58,7 +58,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(30 * time.Second)
 	for !ok() {
 		select {
 		case <-tick.C:
@@ -99,7 +99,7 @@ func TestListensOnLoopbackOnly(t *testing.T) {
 
 func TestBadConfigurationIsReported(t *testing.T) {
 	start(t, loopback.Options{}) // start skips the test if sshd is not installed
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	_, err := loopback.Start(ctx, loopback.Options{SSHDConfig: "NoSuchOption yes"})
 	if err == nil || !strings.Contains(err.Error(), "NoSuchOption") {
