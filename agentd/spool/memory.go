@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// People need the output of their commands to repair a disk that is full or read-only. A spool that must not
-// lose output therefore keeps new output in memory when a write fails.
+// A person who is repairing a full or read-only disk needs to see command output. A spool that must not lose
+// output therefore keeps new output in memory when a write fails.
 //
 // The segments in memory are always the newest ones. They are saved, the oldest first, before any
 // later output goes to the disk, so the files never have a gap. A segment in memory only grows at its
@@ -17,7 +17,7 @@ import (
 // memorySegment is the size, in bytes, at which an in-memory segment is full and a new one begins.
 const memorySegment = 64 << 10
 
-// inMemory returns the segments that have no file.
+// inMemory returns the segments that have not been written to disk yet.
 func (s *Spool) inMemory() []segment {
 	i := len(s.segs)
 	for i > 0 && s.segs[i-1].memory != nil {

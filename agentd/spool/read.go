@@ -13,14 +13,13 @@ import (
 	"strings"
 )
 
-// Stored is a spool whose writer has exited.
+// Stored gives read access to a spool after the process that wrote it has exited.
 type Stored struct {
 	dir  string
 	segs []segment
 }
 
-// Open opens the spool in dir, whose writer has exited. It ignores a partial record at the
-// end.
+// Open opens the spool in dir for reading. The writer must have exited. A partial last record is ignored.
 func Open(dir string) (*Stored, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -78,7 +77,7 @@ func lastOffset(path string, start int64) (int64, error) {
 	}
 }
 
-// State returns the extent of the spool.
+// State returns the range of output offsets that the spool holds.
 func (s *Stored) State() State {
 	var st State
 	if n := len(s.segs); n > 0 {
@@ -96,16 +95,16 @@ func (s *Stored) Cursor(from int64) *Cursor {
 type Cursor struct {
 	dir    string
 	at     int64
-	bounds func(at int64) (State, segment) // returns the extent of the spool, and the segment that contains the given offset
+	bounds func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
 
 	file   *os.File
 	source io.ReaderAt // the file, or the content of a segment in memory
 	seg    int64       // start offset of the open segment
 	pos    int64       // position of the next record in the segment file
 	off    int64       // output offset of the next record
-	buf    []byte      // bytes of the segment file, beginning at the position pos
+	buf    []byte      // read-ahead buffer; starts at `pos` in the segment file
 	end    int64       // State.End at the last call of Next
-	bufEnd int64       // State.End when buf was read; bytes beyond it may be a partial record
+	bufEnd int64       // State.End when buf was filled; later bytes may be a partial record
 	skipTo Position
 }
 
@@ -117,14 +116,14 @@ type Chunk struct {
 	To     int64
 }
 
-// errDamaged means that a segment file contains less output than it should, or no valid records.
+// errDamaged means that a segment file is too short or contains invalid records.
 var errDamaged = errors.New("spool segment is damaged")
 
 // At returns the offset of the next byte.
 func (c *Cursor) At() int64 { return c.at }
 
-// SkipTo moves the cursor to the end of a record that the caller has already sent from
-// memory.
+// SkipTo moves the cursor to the end of a record. The caller uses it to skip output that it has already sent
+// without reading it from the spool.
 func (c *Cursor) SkipTo(to Position) {
 	c.at, c.skipTo = to.Offset, to
 	if to.seg != c.seg {

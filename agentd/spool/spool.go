@@ -39,8 +39,7 @@ const (
 )
 
 const (
-	// Room is how many bytes the caller of Record must leave free in front of the data, for the
-	// header.
+	// Room is the space for a record's header, in bytes. Callers of Record leave it free before the data.
 	Room = headerLen
 	// MaxRecord is the maximum number of data bytes in one record.
 	MaxRecord = 32 << 10
@@ -50,25 +49,24 @@ const (
 	retryInterval = time.Second
 )
 
-// MinLimit is the smallest limit of a spool, in bytes. Create raises a smaller limit to this value.
-// A client is allowed to acknowledge its output in steps of 32 KiB. In the worst case, each byte of
-// a step is a separate record with its own header. The spool must have room for such a step and for
-// two segments. Otherwise the command would wait for an acknowledgement while the client waits for
-// more output.
+// MinLimit is the minimum size limit of a spool, in bytes. Create raises smaller limits to it. The minimum
+// prevents a deadlock in which the command waits for an acknowledgement while the client waits for output. A
+// client may receive 32 KiB before it acknowledges, and at worst each byte is a record with its own header.
+// The spool must hold all those records plus two segments.
 const MinLimit = 512 << 10
 
 // AckEvery returns how many bytes of output a client may receive between acknowledgements. The value is
 // small enough that a command never waits for space while its clients keep up.
 func (s *Spool) AckEvery() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
 
-// brokenDiskTimeout applies to a spool that is allowed to delete output. If a write fails for a reason
-// other than a full disk, Record keeps trying for this long. After that, Record deletes old output, and
-// then discards new output.
+// brokenDiskTimeout is how long Record retries a write that fails for a reason other than a full disk. After
+// that, Record deletes old output and, if that does not help, discards new output. The timeout applies only if
+// Spool.drop is true.
 const brokenDiskTimeout = 10 * time.Second
 
 type segment struct {
-	start int64 // output offset of its first byte
-	end   int64 // output offset after its last byte
+	start int64 // output offset of the segment's first byte
+	end   int64 // output offset just past the segment's last byte
 	disk  int64 // length of the file in bytes
 
 	memory []byte // the segment's content; nil once it is on disk
@@ -82,7 +80,7 @@ type Spool struct {
 	drop    bool
 
 	mu      sync.Mutex
-	changed chan struct{} // closed at the next change; nil if nobody waits for one
+	changed chan struct{} // closed when the spool next changes; nil if no goroutine is waiting
 	segs    []segment
 	file    *os.File // the last segment, open for writing
 	end     int64
@@ -92,7 +90,7 @@ type Spool struct {
 	closed  bool
 	stop    chan struct{}
 	broken  time.Time // when writes began to fail; zero after a success
-	stale   []string  // files of dropped segments that could not be removed
+	stale   []string  // segment files that are no longer needed but could not be removed
 }
 
 // Create creates an empty spool in dir, which must not exist yet. The spool uses at most `limit`
@@ -133,10 +131,9 @@ type Position struct {
 // begins with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
 // the header. Record returns how many records it has stored, and the end of the last one.
 //
-// Record waits until there is room for the first record. There is no room if the spool has reached its disk
-// or memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. Record
-// does not wait for room for the other records. It returns instead, so that the caller can deliver what is
-// stored.
+// Record waits until there is room for the first record. There is no room if the spool has reached its disk or
+// memory limit and Record is not allowed to delete old output. Close ends the wait with ErrClosed. If a later
+// record does not fit, Record returns without waiting, so that the caller can deliver what is stored.
 func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,8 +316,8 @@ func (s *Spool) write(rec []byte) error {
 	return nil
 }
 
-// Drop switches the spool to deleting its oldest output at the limit. A Record call that is waiting
-// for space then continues.
+// Drop allows the spool to delete its oldest output whenever it is full. This unblocks any Record call that is
+// waiting for space.
 func (s *Spool) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -328,7 +325,7 @@ func (s *Spool) Drop() {
 	s.signal()
 }
 
-// Waiting reports whether a Record call is waiting for space or for the disk.
+// Waiting reports whether a Record call is blocked because the spool is full or the disk cannot be written.
 func (s *Spool) Waiting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -358,13 +355,13 @@ func (s *Spool) Close() {
 	}
 }
 
-// State is the extent of a spool: the offset of the oldest byte, the offset after the last
-// one, and how many bytes were deleted or discarded before they were acknowledged.
+// State describes the output in a spool. The spool holds the offsets [Oldest, End). State also counts the
+// bytes that were lost before a client acknowledged them.
 type State struct {
 	Oldest, End, Lost int64
 }
 
-// State returns the current extent of the spool.
+// State returns the range of output offsets that the spool currently holds.
 func (s *Spool) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()

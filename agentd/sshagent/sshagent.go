@@ -39,7 +39,7 @@ type listener struct {
 	lenders []*Lender // the newest is last; Sockets.mu guards the list
 }
 
-// Lender is a client that lends its ssh-agent.
+// Lender is a client that forwards ("lends") its ssh-agent to a session.
 type Lender struct {
 	requests chan request
 	gone     chan struct{}
@@ -50,8 +50,8 @@ type request struct {
 	answer  chan []byte
 }
 
-// Open makes sure that the socket exists, and adds a lender. The caller must call leave() when the
-// client has gone.
+// Open creates the socket at path if necessary, and registers a client that forwards its ssh-agent. The caller
+// must call leave() when that client disconnects.
 func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

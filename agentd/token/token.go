@@ -79,8 +79,8 @@ func (s *Set) prune(now time.Time) {
 	s.list = kept
 }
 
-// Check reports whether the token is valid, and returns its grant. It always compares every
-// stored digest (R24).
+// Check reports whether the token is valid, and returns its grant. It always compares all stored digests, so
+// that timing reveals nothing (R24).
 func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	d := t.Digest()
 	s.mu.Lock()

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// maxUnsent limits the events that are waiting for a reader. maxKept limits the events that were sent
-	// but are kept for a reader that reconnects. maxKept is more than a connection can have in flight. Both
-	// limits are in bytes of encoded events.
+	// maxUnsent limits the events that are waiting to be sent. maxKept limits the events that are kept after
+	// sending, in case the reader reconnects. maxKept exceeds the data that can be in flight on a connection.
+	// Both limits are in bytes of encoded events.
 	maxUnsent = 2 << 20
 	maxKept   = 4 << 20
-	// lineCost is the memory that an event uses in addition to its bytes.
+	// lineCost is the memory overhead per stored event, in bytes.
 	lineCost = 32
 )
 
@@ -41,7 +41,7 @@ type events struct {
 	changed chan struct{} // closed and replaced at every change
 }
 
-// key identifies an event. An event with the same key as the one before it is a repetition.
+// key is used to detect duplicates: consecutive events with equal keys report the same change.
 type key struct {
 	event string
 	path  wire.Bytes
@@ -56,8 +56,8 @@ func (e *events) notify() {
 	e.changed = make(chan struct{})
 }
 
-// append adds an event. If there is no space for it, append waits, and returns waited=true. If the
-// event only repeats the last one, and the last one was not sent yet, append skips the event.
+// append adds an event. If the queue is full, it blocks until there is space and returns waited=true. It skips
+// a duplicate of the previous event if that event is still unsent.
 func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, err error) {
 	k := key{ev.Event, ev.Path}
 	repeats := ev.Event == wire.WatchModified || ev.Event == wire.WatchAttributes
@@ -92,7 +92,7 @@ func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, e
 	return waited, nil
 }
 
-// end is called after the last event. It wakes a reader that is waiting for more.
+// end marks the end of the event stream and wakes a waiting reader.
 func (e *events) end() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -100,8 +100,8 @@ func (e *events) end() {
 	e.notify()
 }
 
-// attach makes the caller the reader. `after` is the number of the last event that the caller has received. If
-// the following events are no longer available, attach returns false.
+// attach registers the caller as the queue's only reader. `after` is the number of the last event that the
+// caller has received. If the following events are no longer available, attach returns false.
 func (e *events) attach(after uint64) (reader int, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -131,8 +131,8 @@ func (e *events) detach(reader int) bool {
 	return true
 }
 
-// take waits for events and appends about max bytes of them to buf. After the last event it
-// returns buf unchanged.
+// take waits for events and appends roughly `max` bytes of them to buf. Once the stream has ended, it returns
+// buf unchanged.
 func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]byte, error) {
 	for {
 		e.mu.Lock()

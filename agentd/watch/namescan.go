@@ -104,7 +104,7 @@ func (l *nameScan) list(dir string) error {
 	return nil
 }
 
-// found reports an entry, and watches it if it is a directory.
+// found emits an event for a directory entry. If the entry is a subdirectory, found also watches it.
 func (l *nameScan) found(at string, dir bool) error {
 	if l.kind != wire.WatchExists || l.target.Initial {
 		if err := l.reportEntry(l.kind, at, dir); err != nil {

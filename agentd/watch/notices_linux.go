@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// pairWait is how long to wait for the second half of a rename. The kernel produces both halves in
-// one system call. If the second half does not arrive, the entry was moved out of the tree.
+// pairWait is how long to wait for IN_MOVED_TO after IN_MOVED_FROM. The kernel queues both during one rename
+// call, so a missing IN_MOVED_TO means that the entry was moved out of the tree.
 const pairWait = 2 * time.Millisecond
 
 func (l *treeScan) run(ctx context.Context, t *reporter) error {
@@ -52,7 +52,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 	return err
 }
 
-// process applies a notice to the tree and reports the change.
+// process applies an inotify event to the in-memory tree and reports the change to the client.
 func (l *treeScan) process(ctx context.Context, x notice) error {
 	if x.mask&unix.IN_Q_OVERFLOW != 0 {
 		return overflow{wire.OverflowKernel}
@@ -104,7 +104,7 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 		if err := l.reportEntry(wire.WatchAttributes, n, x.name, dir); err != nil {
 			return err
 		}
-		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // the account may have permission now
+		if c := n.children[x.name]; dir && c != nil && c.wd < 0 { // an unwatched directory may have become readable
 			return l.watchMissing(c)
 		}
 	}
@@ -124,7 +124,7 @@ func (l *treeScan) added(n *node, name string, dir, known bool) error {
 	c := n.children[name]
 	switch {
 	case c != nil && c.wd >= 0 && dir:
-		// A directory replaced another one without a notice that the old one is gone.
+		// The name now belongs to a new directory, but inotify never reported the removal of the old one.
 		return overflow{wire.OverflowChanged}
 	case c != nil && !dir:
 		l.drop(c)
@@ -188,7 +188,7 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 	return l.added(n, x.name, thereDir, false)
 }
 
-// pair waits for the second half of a rename.
+// pair waits for the IN_MOVED_TO event that completes the rename with the given cookie.
 func (l *treeScan) pair(ctx context.Context, cookie uint32) (notice, bool) {
 	deadline := time.NewTimer(pairWait)
 	defer deadline.Stop()

@@ -13,10 +13,9 @@ import (
 )
 
 const (
-	// maxQueue limits the notices that were read from the kernel and not processed yet, in
-	// bytes.
+	// maxQueue is the maximum total size, in bytes, of the inotify events that are waiting to be processed.
 	maxQueue = 8 << 20
-	// noticeCost is the memory that a notice uses in addition to its name.
+	// noticeCost is the memory overhead per queued notice, in bytes, excluding the file name.
 	noticeCost = 48
 	// readSize is how many bytes are read from the kernel at once. A notice consists of 16 bytes
 	// and a name of up to 256 bytes, including its NUL byte (inotify(7)).
@@ -43,20 +42,19 @@ type binding struct {
 	name string
 }
 
-// queue is an inotify instance with the notices that were read from it, in order. A
-// goroutine reads them as they arrive. The kernel's own queue therefore stays short, even if
-// processing is slow.
+// queue owns an inotify instance and buffers its events in order. A goroutine reads the events as they arrive,
+// so the kernel's own queue stays short even if processing is slow.
 type queue struct {
 	file    *os.File // the inotify instance, as a non-blocking file
 	fd      int
-	arrived chan struct{} // holds a value when notices have arrived
+	arrived chan struct{} // signals that new notices are queued
 
 	mu       sync.Mutex
 	list     []notice
 	head     int
 	taken    uint64 // number of notices that were removed from the queue
 	bytes    int
-	bindings map[binding]int // number of structural notices in the queue, by name
+	bindings map[binding]int // for each name, how many queued notices create, delete or move a directory
 	err      error
 	buf      []byte
 	done     chan struct{}
@@ -107,8 +105,7 @@ func (q *queue) collect(read func(func(uintptr) bool) error) bool {
 	return more
 }
 
-// drain reads everything from the kernel. After it has returned, all notices that the kernel had
-// queued before the call are in the list, or q.err is set.
+// drain moves all pending inotify events from the kernel to this queue. If it fails, it sets q.err.
 func (q *queue) drain() (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -179,9 +176,8 @@ func (q *queue) pair(cookie uint32) (n notice, ok bool) {
 	return notice{}, false
 }
 
-// pairWithin is the maximum number of notices between the two halves of a rename. The kernel queues
-// the halves one after the other, so only notices that other processors queue at that moment can be
-// in between.
+// pairWithin is how many notices are searched for the IN_MOVED_TO that matches an IN_MOVED_FROM. The kernel
+// queues the two back to back, so only concurrent events from other CPUs can separate them.
 const pairWithin = 4096
 
 func (q *queue) remove(i int) {
@@ -207,15 +203,15 @@ func (q *queue) remove(i int) {
 	}
 }
 
-// hasStructural reports whether the queue has a structural notice for the name. In that case, the name may
-// lead to a different directory now.
+// hasStructural reports whether a queued notice creates, deletes or moves a directory with this name. If so,
+// the name may now refer to a different directory.
 func (q *queue) hasStructural(wd int, name string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.bindings[binding{wd, name}] > 0
 }
 
-// lastQueued returns the number of the last notice in the queue, or 0 if it is empty.
+// lastQueued returns the sequence number of the last notice in the queue, or 0 if it is empty.
 func (q *queue) lastQueued() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -225,7 +221,7 @@ func (q *queue) lastQueued() uint64 {
 	return q.taken + uint64(len(q.list)-q.head)
 }
 
-// lastTaken returns the number of the most recently dequeued notice.
+// lastTaken returns the sequence number of the most recently dequeued notice.
 func (q *queue) lastTaken() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

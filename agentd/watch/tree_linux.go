@@ -15,17 +15,16 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// node is the watched directory, or a directory below it.
+// node represents one directory in the watched tree.
 type node struct {
 	parent   *node
 	name     string
-	wd       int // -1 while it is not watched
+	wd       int // inotify watch descriptor; -1 if the directory is not watched
 	dev, ino uint64
 	refused  bool // the client was told that this directory cannot be watched
 	children map[string]*node
-	// `listed` contains the names that a listing has reported. Notices about the same entries can still be
-	// in the queue, and must not be reported again. `until` is the number of the last notice that can be
-	// such a repetition.
+	// `listed` holds the names that were reported when this directory was listed. Queued notices about these
+	// names are duplicates and are skipped. `until` is the sequence number of the last possible duplicate.
 	listed map[string]bool
 	until  uint64
 	// `came` is the last entry that was moved into the directory. It is cleared when another entry of the
@@ -69,8 +68,8 @@ func (n *node) child(name string) *node {
 	return c
 }
 
-// wasListed reports whether a listing has already reported the name. The next call for the same
-// name returns false. `now` is the number of the notice that is being processed.
+// wasListed reports whether the name was in the directory's listing, and then forgets the name. `now` is the
+// sequence number of the current notice.
 func (n *node) wasListed(name string, now uint64) bool {
 	if now > n.until {
 		n.listed = nil
@@ -80,15 +79,15 @@ func (n *node) wasListed(name string, now uint64) bool {
 	return known
 }
 
-// treeScan watches a tree with inotify, until the first overflow.
+// treeScan watches a directory tree with inotify. If events are lost, a new treeScan replaces it.
 type treeScan struct {
 	target    *Target
-	fd        int // the watched directory
+	fd        int // file descriptor of the tree's root
 	root      *node
 	byWd      map[int]*node
 	queue     *queue
 	report    func(wire.WatchEvent) error
-	kind      string // the event for listed entries: "exists" at the start, "created" later
+	kind      string // event type for entries found by listing: "exists" in the initial scan, then "created"
 	unwatched int    // number of nodes that are not watched
 	buf       []byte
 
@@ -105,8 +104,8 @@ func (l *treeScan) testHook(step string) {
 	}
 }
 
-// interest is the set of events that the kernel reports. Only directories are watched, and they report
-// changes to their entries. Changes to files that were deleted but are still open are excluded.
+// interest is the inotify event mask. Only directories are watched, and they report changes to their entries.
+// Changes to files that were deleted but are still open are excluded.
 const interest = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MODIFY | unix.IN_CLOSE_WRITE |
 	unix.IN_ATTRIB | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR | unix.IN_EXCL_UNLINK
 
@@ -130,8 +129,7 @@ func newTreeScan(t *Target) (*treeScan, error) {
 	return l, nil
 }
 
-// add adds an inotify watch to an open directory, even if the directory was renamed in the
-// meantime.
+// add adds an inotify watch by file descriptor, so it works even if the directory was renamed after it was opened.
 func add(inotify, fd int) (int, error) {
 	return unix.InotifyAddWatch(inotify, fmt.Sprintf("/proc/self/fd/%d", fd), interest)
 }
@@ -244,10 +242,9 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory has two paths")
 
-// takeOver handles a directory that another node, `owner`, already watches. If owner's path no longer leads
-// to the directory, the directory was moved from a watched directory into one that was not watched yet, and
-// the notice about the move is in the queue. takeOver then ends the watch at the old path. Otherwise, the
-// directory has two paths because of a bind mount, and takeOver returns errTwoPaths.
+// takeOver handles a directory that is already watched under another path, by the node `owner`. If that path
+// is stale, the directory was moved and the notice is still queued, so takeOver removes the old watch. If both
+// paths are valid, one is a bind mount, and takeOver returns errTwoPaths.
 func (l *treeScan) takeOver(owner *node) error {
 	if owner == l.lastDir {
 		l.release()
@@ -261,10 +258,8 @@ func (l *treeScan) takeOver(owner *node) error {
 	return nil
 }
 
-// notAttached is called for a directory that could not be watched. If the directory was moved or
-// deleted, notAttached does nothing. If the account is not allowed to read the directory, or if the
-// directory has two paths, notAttached reports this to the client, but only once for each
-// directory. It returns all other errors, and they end the scan.
+// notAttached handles a failure to watch a directory. A moved or deleted directory is ignored. A directory that is
+// unreadable or has two paths is reported to the client once. Any other error is returned and ends the scan.
 func (l *treeScan) notAttached(n *node, err error) error {
 	var reason string
 	switch {
@@ -336,8 +331,7 @@ func (l *treeScan) list(n *node, fd int) error {
 	return nil
 }
 
-// found reports one entry of a listing. If it is a directory that must be watched, found adds it to
-// the tree.
+// found emits an event for a directory entry. In a recursive watch, it also adds subdirectories to the tree.
 func (l *treeScan) found(n *node, e entry) error {
 	if e.dir && l.target.recursive() && n.children[e.name] == nil {
 		n.child(e.name)
@@ -413,7 +407,7 @@ func watchError(err error, path string) error {
 	case errors.Is(err, unix.ENOSPC):
 		return limitReached(path, "watches")
 	case errors.Is(err, unix.EMFILE):
-		if fd, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // files can still be opened, so the limit of inotify instances was reached
+		if fd, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // open works, so EMFILE came from the inotify instance limit
 			unix.Close(fd)
 			return limitReached(path, "instances")
 		}

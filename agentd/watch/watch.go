@@ -21,8 +21,7 @@ const (
 	maxWatches = 32
 	// resumeTimeout is how long a watch keeps running after losing its reader, so that the client can reconnect.
 	resumeTimeout = 2 * time.Minute
-	// restartPause is the pause before a new scan if the last scan overflowed before it had listed
-	// the whole tree.
+	// restartPause is the delay before retrying a scan that lost events while it was still listing the tree.
 	restartPause = 500 * time.Millisecond
 	// existsInterval is how often to check whether the watched directory still exists. The watch
 	// keeps the directory open, and not every system reports the removal of an open directory.
@@ -32,9 +31,9 @@ const (
 // Target describes what to watch.
 type Target struct {
 	Dir   *os.File // the open directory; the watch closes it
-	Path  string   // its absolute path, for display
+	Path  string   // absolute path of Dir, for display
 	Name  string   // watch only this entry; "" means the directory and everything below
-	Real  bool     // Path is safe to open by name, because the client is not confined to a workspace
+	Real  bool     // true if Path may be opened by name, i.e. the client is not confined to a workspace
 	Scope string   // the workspace of the client's token; only a client with the same scope can resume the watch
 
 	Shallow bool // watch only the directory's own entries
@@ -66,7 +65,7 @@ type watch struct {
 	target      Target
 	events      *events
 	stop        context.CancelFunc
-	unreadSince time.Time // when the watch lost its reader; zero while it has one
+	unreadSince time.Time // when the reader disconnected; zero while a reader is connected
 	expire      *time.Timer
 }
 
@@ -169,7 +168,7 @@ func (s *Set) DisconnectReaders() {
 	}
 }
 
-// keep schedules w, which has lost its reader, to end after resumeTimeout.
+// keep lets w run for another resumeTimeout after its reader has disconnected, and then ends it.
 func (s *Set) keep(w *watch) {
 	w.unreadSince = time.Now()
 	since := w.unreadSince
@@ -200,9 +199,8 @@ type Reader struct {
 	number int
 }
 
-// Next waits for events and appends about max bytes of them to buf, one line of JSON for each
-// event. After the last event, it returns buf unchanged. It fails if another reader has replaced
-// this one.
+// Next waits for events and appends roughly `max` bytes of them to buf, as JSON lines. Once the watch has
+// ended, Next returns buf unchanged. It fails if another reader has replaced this one.
 func (r *Reader) Next(ctx context.Context, buf []byte, max int) ([]byte, error) {
 	return r.watch.events.take(ctx, r.number, buf, max)
 }
@@ -217,8 +215,8 @@ func (r *Reader) Close() {
 	}
 }
 
-// run watches until the context ends or the target is gone. Every scan builds a new tree. The
-// overflow event before a scan tells the client to discard its copy of the tree.
+// run scans the tree until ctx is done or the target is gone. Whenever events are lost, it sends an overflow
+// event, which tells the client to discard its copy of the tree, and starts a new scan.
 func (w *watch) run(ctx context.Context, first scan, lost bool) {
 	t := &reporter{ctx: ctx, events: w.events, target: &w.target}
 	if lost {
@@ -263,10 +261,10 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 	}
 }
 
-// scan watches the tree until the first overflow. After that, a new scan starts.
+// scan is one uninterrupted period of watching a tree. If events are lost, a new scan replaces it.
 type scan interface {
-	// run reports changes until the context ends. It returns an overflow if a new scan must
-	// follow. Any other error ends the watch.
+	// run reports changes until the context ends. It returns an `overflow` error if events were lost and a new
+	// scan is needed. Any other error ends the watch.
 	run(ctx context.Context, t *reporter) error
 	close()
 }
@@ -277,7 +275,7 @@ type reporter struct {
 	events *events
 	target *Target
 	ready  bool
-	waited bool // true if an event had to wait for the reader since the last overflow
+	waited bool // true if a slow reader has blocked the queue since the last overflow
 }
 
 func (t *reporter) report(ev wire.WatchEvent) error {
@@ -292,7 +290,7 @@ func (t *reporter) reportReady() error {
 	return t.report(wire.WatchEvent{Event: wire.WatchReady, Root: wire.Bytes(t.target.Path)})
 }
 
-// includes reports whether the watch covers the entry with this name in the target's directory.
+// includes reports whether the watch covers the top-level entry with the given name.
 func (t *Target) includes(name string) bool { return t.Name == "" || t.Name == name }
 
 // recursive reports whether subdirectories are watched too.

@@ -30,8 +30,7 @@ func checkRepo(p wire.WorkspaceRepo) error {
 	return nil
 }
 
-// withoutUser returns a repository's URL without the user name that an HTTP URL can contain. URLs
-// that differ only in the user name lead to the same repository.
+// withoutUser strips the user name from a repository's HTTP URL, so that URLs can be compared.
 func withoutUser(repo string) string {
 	scheme, rest, _ := strings.Cut(repo, "://")
 	host, _, _ := strings.Cut(rest, "/")
@@ -83,7 +82,7 @@ func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*g
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
 	if variable(all, "GIT_SSH_COMMAND") == "" && variable(all, "GIT_SSH") == "" {
-		all = append(all, "GIT_SSH_COMMAND=ssh -oBatchMode=yes") // nobody could answer a prompt
+		all = append(all, "GIT_SSH_COMMAND=ssh -oBatchMode=yes") // git runs unattended, so ssh must not prompt
 	}
 	return &git{program, all, login.Umask(ctx, m.Umask), r, answerTimeout}, nil
 }
@@ -158,8 +157,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 			return failed(err, "")
 		}
 	}
-	// If the workspace's directory already exists and is empty, rename(2) replaces it, but
-	// os.Rename would refuse.
+	// Unlike os.Rename, rename(2) can replace an existing empty directory.
 	if err := syscall.Rename(whole, at); err != nil {
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot move the new checkout of %s into the workspace: %v", p.URL, err)
 	}
@@ -198,12 +196,11 @@ func sweep(dir, name string) {
 	}
 }
 
-// maxExclude limits the size of the file .git/info/exclude, in bytes. hide() does not extend a
-// larger file.
+// maxExclude is the size, in bytes, above which hide() no longer appends to .git/info/exclude.
 const maxExclude = 1 << 20
 
-// hide adds dir, an additional checkout, to the first checkout's .git/info/exclude, so that git status does
-// not show dir as untracked. It ignores errors, because the entry is only for convenience.
+// hide adds the nested checkout `dir` to .git/info/exclude of the checkout at `root`, so that git status does
+// not list it as untracked. This is only a convenience, so errors are ignored.
 func hide(root, dir string) {
 	path := filepath.Join(root, ".git", "info", "exclude")
 	line := "/" + dir + "/"

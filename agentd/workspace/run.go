@@ -38,7 +38,7 @@ type command struct {
 	dir        string
 	umask      int
 	timeout    time.Duration
-	wantStdout bool      // return its standard output separately
+	wantStdout bool      // capture standard output separately from standard error
 	live       io.Writer // if not nil, receives a copy of all output as it arrives
 }
 
@@ -70,7 +70,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	err = cmd.Run()
 	switch {
 	case errors.Is(err, exec.ErrWaitDelay):
-		err = nil // the program succeeded and left a background process
+		err = nil // the program succeeded, but a background process still holds its output open
 	case err != nil && errors.Is(context.Cause(ctx), errTimeout):
 		err = fmt.Errorf("%w after %v", errTimeout, c.timeout)
 	}
@@ -129,8 +129,7 @@ func WithOutput(ctx context.Context, w io.Writer) context.Context {
 	return context.WithValue(ctx, outputKey{}, w)
 }
 
-// script runs one of the workspace's scripts in the workspace and returns the end of its
-// output.
+// script runs a prepare or cleanup script in the workspace directory and returns the tail of its output.
 func (m *Manager) script(ctx context.Context, r *record, what, text string, env map[string]string) (tail string, err error) {
 	if err := executable(r.Shell); err != nil {
 		return "", &wire.Refusal{Code: wire.CodeToolMissing, Msg: fmt.Sprintf("cannot run the workspace's shell: %v", err)}

@@ -15,13 +15,13 @@ import (
 const (
 	// measureTimeout limits the time for measuring all workspaces.
 	measureTimeout = 10 * time.Second
-	// maxHardLinks limits how many hard-linked files are tracked. Beyond the limit, a file's size is added
-	// once per link.
+	// maxHardLinks limits how many hard-linked files are remembered to avoid counting them twice. Files beyond
+	// the limit are counted once per link.
 	maxHardLinks = 200_000
 )
 
-// markUsed notes that a session is starting by updating the modification time of the workspace's record. Unlike
-// a new field, this needs no disk space and keeps the record readable for older agents.
+// markUsed stores the workspace's last-use time as the modification time of its record file. A field in the
+// record would need free disk space, and older agents would reject it.
 func (m *Manager) markUsed(name string) {
 	if err := os.Chtimes(m.recordPath(name), time.Time{}, time.Now()); err != nil {
 		m.Log.Debug("cannot record the use of a workspace", "workspace", name, "error", err)
@@ -75,7 +75,7 @@ func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.Workspace
 			counted[st.Ino] = true
 		}
 		u.SizeBytes += st.Blocks * 512
-		if at := info.ModTime(); at.After(used) && !at.After(time.Now()) { // archives can contain times in the future
+		if at := info.ModTime(); at.After(used) && !at.After(time.Now()) { // ignore future times, which unpacked files can have
 			used = at
 		}
 		return nil

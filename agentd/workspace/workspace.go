@@ -72,7 +72,7 @@ type Manager struct {
 // is prepared for a session, until that session has started.
 type workspaceLock struct {
 	sync.Mutex
-	users int // number of holders and waiters
+	users int // number of goroutines that hold the lock or wait for it
 }
 
 // record is the stored description of a workspace.
@@ -144,8 +144,8 @@ func (m *Manager) load(name string) (*record, error) {
 	if err := json.Unmarshal(b, &r); err != nil || r.Name != name || !filepath.IsAbs(r.Path) {
 		return nil, errors.New("cannot read the workspace record: it is damaged")
 	}
-	// If the data directory has moved, for example to a new home, a workspace in the default location has
-	// moved with it.
+	// The data directory may have moved since the record was written, for example with the home directory.
+	// Workspaces in the default location move along with it.
 	usual := filepath.Join(m.Dir, name)
 	if strings.HasSuffix(r.Path, filepath.Join("/", filepath.Base(filepath.Dir(m.Dir)), filepath.Base(m.Dir), name)) {
 		if _, err := os.Lstat(usual); err == nil {
@@ -233,9 +233,9 @@ func (m *Manager) names() ([]string, error) {
 	return names, nil
 }
 
-// Create creates a workspace with its checkouts. If the workspace already exists with the same repositories and
-// directories, Create adds missing checkouts and updates the scripts. If they differ, Create returns an error.
-// If creating a new workspace fails partway, nothing is left behind.
+// Create creates a workspace with its checkouts. If the workspace already exists with the same repositories
+// and directories, Create adds missing checkouts and updates the scripts. If it exists with different ones,
+// Create returns an error. If creating a new workspace fails partway, nothing is left behind.
 func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.Workspace, error) {
 	r, err := m.parse(req)
 	if err != nil {
@@ -451,7 +451,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	return r.describe(), end, nil
 }
 
-// quoted formats the end of a program's output as part of an error.
+// quoted formats the tail of a program's output for an error message.
 func quoted(tail string) string {
 	if tail = strings.TrimSpace(tail); tail == "" {
 		return ""
@@ -492,7 +492,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 			}
 			if err != nil {
 				done.Cleanup, done.Tail = err.Error(), tail
-				m.Log.Warn("cleanup failed", "workspace", name) // the error is not logged, because it can name the shell or the directory (R39)
+				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
 			}
 		}
 		r.Cleaned = true

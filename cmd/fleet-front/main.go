@@ -17,6 +17,6 @@ var version = "dev"
 func main() {
 	widen := time.AfterFunc(time.Second, single.Widen)
 	std := command.OS()
-	std.Typing = func() { widen.Stop() } // stay on one processor, or each keystroke would wake a second thread
+	std.Typing = func() { widen.Stop() } // keep GOMAXPROCS at 1, or each keystroke would wake a second thread
 	os.Exit(cli.Main(os.Args, std, version))
 }

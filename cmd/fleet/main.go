@@ -1,6 +1,5 @@
-// Command fleet manages machines that accept no inbound connections. If possible, it lets the
-// running fleet-host run the command. Otherwise it replaces itself with fleet-front, which runs the
-// command.
+// Command fleet manages machines that accept no inbound connections. This program is a small launcher. It
+// passes the command line to a running fleet-host if possible, and otherwise execs fleet-front.
 package main
 
 import (

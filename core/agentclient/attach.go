@@ -21,7 +21,7 @@ import (
 // Size is the size of a terminal in characters.
 type Size struct{ Rows, Cols uint16 }
 
-// Attachment connects a client with a session. Every field is optional.
+// Attachment holds the streams, options and callbacks for attaching to a session. Every field is optional.
 type Attachment struct {
 	Stdin   io.Reader // the command's input; EOF or any read error except ErrDetached closes it
 	Stdout  io.Writer
@@ -29,38 +29,37 @@ type Attachment struct {
 	Signals <-chan string // signal names without SIG, such as TERM
 	Sizes   <-chan Size   // changes of the terminal's size
 	Size    Size          // the terminal's size when the client attaches
-	// Terminal means that the output goes to a terminal. Attach then removes terminal queries from
-	// the output that the session wrote before the client attached.
+	// Terminal is true if the output goes to a terminal. Attach then strips terminal queries from replayed
+	// output, so that the terminal does not answer them again.
 	Terminal bool
 	// StderrTerminal is like Terminal, but applies only to Stderr.
 	StderrTerminal bool
 
-	// From is the output offset at which Run starts to write. It is needed if Run is called
-	// again for a session that exists already.
+	// From is the offset of the first output byte that Run writes. Set it when resuming an existing session.
 	From int64
 	// Input is set only when this process takes over a command from an earlier client process. It is the
 	// number of input bytes that the earlier process read. Stdin supplies the rest.
 	Input int64
-	// Unsent is the tail of the input that the earlier process read. Run sends the part that the session
-	// has not received. If the session also lacks input from before Unsent, Run fails with CodeInputLost.
+	// Unsent holds the last input bytes read by the client process that this one replaces. Run resends those
+	// that the session has not received. If earlier bytes are missing too, Run fails with CodeInputLost.
 	Unsent []byte
 	// Patience is how long to keep trying after the connection is lost. Zero selects DefaultPatience, and a
 	// negative value disables reconnecting.
 	Patience time.Duration
 	// Notice is called with a message for the user when the connection is lost and when it is restored.
 	Notice func(text string)
-	// Connected is called with true when a connection to the session works, and with false when
-	// this connection is lost.
+	// Connected is called with true each time the client connects to the session, and with false each time it
+	// loses the connection.
 	Connected func(bool)
 	// Lost is called if the machine has deleted output before this client received it. The arguments are
 	// the start and end offsets of the gap.
 	Lost func(from, to int64)
-	// Settle is called when the client has written output and is about to wait for more. It lets buffered
-	// writers flush. An error from Settle is treated as a write error.
+	// Settle flushes buffered output. The client calls it before waiting for more output, and treats an error as
+	// a write error.
 	Settle func() error
 }
 
-// DefaultPatience is long enough for a laptop to change networks.
+// DefaultPatience is the default reconnect timeout. It is long enough for a laptop to change networks.
 const DefaultPatience = 2 * time.Minute
 
 // lastAck limits how long the client tries to send its last acknowledgement before it disconnects.
@@ -76,8 +75,8 @@ var ErrDetached = errors.New("detached; the session goes on")
 // ErrOutput means that the client could not write the session's output.
 var ErrOutput = errors.New("cannot write output")
 
-// CodeInputLost is Run's error code for input that cannot be recovered: an earlier process read it, but
-// neither delivered it to the session nor kept a copy.
+// CodeInputLost is the error code that Run returns if it takes over from another client process and some of
+// the input read by that process never reached the session.
 const CodeInputLost = "input_forgotten"
 
 // These errors report a signal that arrived while there was no connection to the session. Such a
@@ -98,7 +97,7 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 		req.ID = wire.NewSessionID()
 	}
 	f := newFollower(a, a.From)
-	f.input.writer = req.ID // use the session ID, so that a process that takes over has the same name
+	f.input.writer = req.ID // stays the same if another client process takes over
 	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)
@@ -112,10 +111,9 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 	return id, exit, err
 }
 
-// begin requests the session. If the connection breaks before the answer arrives, the agent may have
-// received the request, so begin repeats it with the same ID. If the session exists already, the agent
-// returns that session. If the workspace of the session is still being prepared, the agent waits for that
-// first. If begin returns both an ID and an error, the session may exist.
+// begin asks the agent to start the session, and retries with the same ID if the connection breaks. Retries
+// are safe: the agent waits for any workspace preparation in progress and returns the existing session. If
+// begin returns both an ID and an error, the session may exist.
 func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower) (id string, _ *Stream, _ error) {
 	for said := ""; ; {
 		sent, s, err := c.askFor(ctx, req, f, said != "")
@@ -217,23 +215,22 @@ func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment
 type follower struct {
 	Attachment
 	at    int64 // the offset of the next output byte, or -1 if it is not known yet
-	wrote bool  // output was written since the last Settle
+	wrote bool  // true if output was written since the last call to Settle
 	input *sendBuffer
 	back  backoff
-	use   bool      // the session host has accepted the current connection
+	use   bool      // true once the session host has accepted the current connection
 	begun sync.Once // starts reading the input
 
 	pending pendingSignals
 	giveUp  time.Time // deadline for reconnecting while a signal is pending; zero while connected
 
-	replay      *replay // filters old output; nil if there is none to filter
-	replayEnd   int64   // the offset at which old output ends
-	reconnected bool    // after a reconnect, missed output is filtered like old output
+	replay      *replay // strips terminal queries from replayed output; nil if not needed
+	replayEnd   int64   // offset at which replayed output ends and live output begins
+	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
 }
 
-// backoff decides how often and how long to reconnect. The deadline and the pause between two
-// attempts are reset after every useful connection. A connection that ends at once without any
-// output is not useful.
+// backoff paces reconnect attempts. Its deadline and delay are reset after a connection that delivered output
+// or lasted at least usefulAfter.
 type backoff struct {
 	patience time.Duration
 	deadline time.Time
@@ -243,7 +240,7 @@ type backoff struct {
 const (
 	firstGap = 50 * time.Millisecond
 	mostGap  = 3 * time.Second
-	// usefulAfter is how long a connection that delivers no output must last to be considered useful.
+	// usefulAfter is how long a connection without output must last to reset the backoff.
 	usefulAfter = 5 * time.Second
 )
 
@@ -287,8 +284,7 @@ func (f *follower) attach() []byte {
 	return frame.AppendJSON(nil, frame.Attach, req)
 }
 
-// follow writes the session's output from s. If the connection is lost, it reconnects and
-// continues.
+// follow copies the session's output from s to the attachment's writers, reconnecting as needed.
 func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) (*frame.ExitStatus, int64, error) {
 	defer f.input.stop()
 	for {
@@ -341,8 +337,8 @@ func lost(id string, err error) error {
 		WithHint("the session goes on; to see the rest of its output, run: fleet attach MACHINE %s", id)
 }
 
-// reopen connects to the session again. It keeps trying until the deadline. It reports
-// each new reason for a failure once.
+// reopen reconnects to the session, retrying until the deadline. It notifies the user whenever the cause of
+// the failure changes.
 func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, error) {
 	said := ""
 	for {
@@ -376,7 +372,7 @@ type finalError struct{ err error }
 
 func (e *finalError) Error() string { return e.err.Error() }
 
-// serve uses one connection until the connection or the session ends.
+// serve relays input and output over s until the connection breaks or the session ends.
 func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, error) {
 	stop := context.AfterFunc(ctx, func() {
 		limit := time.AfterFunc(lastAck, func() { s.Close() })
@@ -421,7 +417,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	f.connected(true)
 	f.begun.Do(func() {
 		if f.Stdin != nil {
-			go f.input.fill(f.Stdin) // nothing can interrupt a read of standard input, so this can last until the process ends
+			go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
 		}
 	})
 	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}

@@ -36,8 +36,8 @@ import (
 type Dialer interface {
 	// Dial opens a connection to agent.sock.
 	Dial(ctx context.Context) (net.Conn, error)
-	// Token returns a token for the agent's API. renew is true if the agent refused the last
-	// token. Token must then return a new one.
+	// Token returns a token for the agent's API. If `renew` is true, the agent rejected the previous token, and
+	// the method must get a new one.
 	Token(ctx context.Context, renew bool) (secret.Text, error)
 }
 
@@ -46,7 +46,7 @@ const (
 	callTimeout = 60 * time.Second
 )
 
-// errNoAnswer means that a request has timed out. A second attempt would only double the wait.
+// errNoAnswer means that a request timed out. Such a request is not retried, to avoid doubling the wait.
 var errNoAnswer = errors.New("no answer")
 
 // Client is a client for one machine's agent. It is safe for concurrent use.
@@ -55,7 +55,7 @@ type Client struct {
 	http   *http.Client
 	tr     *http.Transport
 
-	answered atomic.Bool // the agent has answered a request of this client
+	answered atomic.Bool // true once this client has received a response
 
 	mu    sync.Mutex
 	token secret.Text
@@ -77,7 +77,7 @@ func New(d Dialer) *Client {
 // Close closes idle connections.
 func (c *Client) Close() { c.tr.CloseIdleConnections() }
 
-// Ready gets a token in advance, so that the next request is sent at once.
+// Ready fetches a token in advance, so that the next request does not have to wait for one.
 func (c *Client) Ready(ctx context.Context) error {
 	_, err := c.currentToken(ctx, false)
 	return err
@@ -161,7 +161,7 @@ func repeatable(method string, in any) bool {
 	switch r := in.(type) {
 	case wire.SessionRequest:
 		return r.ID != ""
-	case wire.TreeRequest: // a new attempt ends the previous one
+	case wire.TreeRequest: // the agent cancels the earlier attempt of the same copy
 		return r.Op != wire.TreeLane
 	case wire.WorkspaceRequest: // the agent returns the existing workspace
 		return true
@@ -176,7 +176,7 @@ func connectionEnded(ctx context.Context, err error) bool {
 
 // unreached returns the error to report for a request that got no response.
 func unreached(ctx context.Context, err error) error {
-	var ue *url.Error // the text of a url.Error contains an internal URL, so report only the error inside it
+	var ue *url.Error // unwrap url.Error, whose text would show an internal URL
 	if errors.As(err, &ue) {
 		err = ue.Err
 	}
@@ -241,8 +241,8 @@ func (b *bounded) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// steady wraps a response body that should arrive without long pauses. If no data arrives for callTimeout,
-// the request is canceled. Otherwise a compromised agent could keep the command waiting forever.
+// steady adds an idle timeout to a response body: the request is canceled if no data arrives for callTimeout.
+// Otherwise a compromised agent could block the command forever.
 func steady(body io.ReadCloser) io.Reader {
 	if b, ok := body.(*bounded); ok {
 		return steadyBody{b}
@@ -258,10 +258,9 @@ func (s steadyBody) Read(p []byte) (int, error) {
 	return s.body.Read(p)
 }
 
-// steadily sends a request whose response may be slow. It cancels the request if the agent stops reading
-// the body for callTimeout. Time spent waiting for the local source is excluded. The longer scriptTimeout
-// applies to the last 4 KiB and the response, because net/http does not report when the agent has read the
-// last bytes.
+// steadily sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
+// callTimeout. Time spent reading the local source is excluded. The last 4 KiB and the response get the longer
+// scriptTimeout, because net/http does not report when the agent has read the last bytes.
 func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the agent read no data in %v", callTimeout)) })
@@ -383,18 +382,18 @@ func (c *Client) Signal(ctx context.Context, id, signal string) (*wire.Session, 
 	return &v, c.call(ctx, http.MethodPost, sessionPath(id)+"/signal", wire.SignalRequest{Signal: signal}, &v)
 }
 
-// Stop stops the agent if "reason" is wire.ReasonPerson. With wire.ReasonUpdate or wire.ReasonRestart, it
-// only tells the agent why the service manager will stop it.
+// Stop sends a stop request. With wire.ReasonPerson, the agent stops. With wire.ReasonUpdate or
+// wire.ReasonRestart, the agent only records the reason, and the service manager does the stopping.
 func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
 }
 
-// Start removes the latch that an explicit stop created. The agent's process must still be running.
+// Start undoes an explicit stop by removing the latch file. It works only while the agent process is running.
 func (c *Client) Start(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathStart, nil)
 }
 
-// Restart makes the agent execute the installed version, in the same process.
+// Restart makes the agent exec the installed version, keeping its process ID.
 func (c *Client) Restart(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathRestart, nil)
 }
@@ -419,7 +418,7 @@ func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathProbe, nil)
 }
 
-// act sends a request that the agent answers with its status.
+// act sends a control request, such as stop or drain, and returns the agent's resulting status.
 func (c *Client) act(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus
 	return &v, c.call(ctx, http.MethodPost, path, in, &v)
@@ -431,7 +430,7 @@ func sessionPath(id string) string { return wire.PathSessions + "/" + url.PathEs
 type Stream struct {
 	Session string
 	rw      io.ReadWriteCloser
-	begun   bool // the Attach frame was sent with the request
+	begun   bool // true if the Attach frame was already sent along with the HTTP request
 	*frame.Reader
 }
 

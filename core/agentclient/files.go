@@ -119,8 +119,7 @@ type reading struct {
 	info   *wire.FileInfo // the file information from the first response
 }
 
-// once reads from one connection. It returns done=true if the content is complete or another
-// attempt would not help.
+// once makes a single download attempt. It returns done=true if the download is complete or a retry would not help.
 func (r *reading) once(ctx context.Context) (done bool, err error) {
 	if r.end == r.at {
 		i, err := r.client.Stat(ctx, r.path, true)
@@ -164,7 +163,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	n, err := io.Copy(io.MultiWriter(out, sum), io.LimitReader(body, limit))
 	r.at += n
 	more := 0
-	if err == nil { // read the end of the body, after which the trailers are available
+	if err == nil { // HTTP trailers are available only after the body is read to EOF
 		if more, err = io.ReadFull(body, make([]byte, 1)); err == io.EOF {
 			err = nil
 		}
@@ -224,7 +223,7 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	trailer := http.Header{wire.HeaderSHA256: nil}
 	body := &summed{r: r, sum: sha256.New(), trailer: trailer}
 	resp, err := c.requestWith(ctx, http.MethodPut, filePath(p, query.Encode()), header, body, trailer)
-	if own := body.failed(); own != nil { // reading the body failed, and the agent's error is only a consequence of that
+	if own := body.failed(); own != nil { // report the local read error, which caused the request to fail
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ type uplink struct {
 	s     *Stream
 	acks  chan int64
 	done  chan struct{}
-	reads atomic.Int64 // increases before and after each read, so it is odd during a read
+	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
 }
 
 // ack queues an acknowledgement. It replaces an earlier acknowledgement that was not sent yet.
@@ -30,7 +30,7 @@ func (u *uplink) ack(offset int64) {
 	u.acks <- offset
 }
 
-// run sends everything that is waiting, until u.done is closed or a write fails. "sent" is the number of
+// run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
 // input bytes that the session host already has.
 func (u *uplink) run(sent int64) error {
 	buf := u.f.pending.frames()
@@ -47,7 +47,7 @@ func (u *uplink) run(sent int64) error {
 		case len(chunk) > 0:
 			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
 			sent += int64(len(chunk))
-			buf = u.small(buf) // add signals and terminal sizes here, so that they do not wait for the end of a long input
+			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
 		case eof && !eofSent:
 			buf = frame.AppendOffset(buf, frame.StdinEOF, sent)
 			eofSent = true
@@ -114,7 +114,7 @@ func (u *uplink) small(buf []byte) []byte {
 type sendBuffer struct {
 	writer string // identifies this client after a reconnect
 
-	former int64 // how many bytes an earlier process has read (see Attachment.Input)
+	former int64 // input bytes read by the client process that this one replaces (see Attachment.Input)
 
 	mu      sync.Mutex
 	skip    int64 // bytes that fill() must drop, because the session host already has them
@@ -134,7 +134,7 @@ func (b *sendBuffer) signal() {
 	b.changed = make(chan struct{})
 }
 
-// fill reads input. It keeps at most frame.Window bytes that are not acknowledged.
+// fill copies r into the buffer. It pauses while frame.Window bytes are unacknowledged.
 func (b *sendBuffer) fill(r io.Reader) {
 	p := make([]byte, frame.MaxData)
 	for {
@@ -159,8 +159,8 @@ func (b *sendBuffer) fill(r io.Reader) {
 		if err != nil {
 			return
 		}
-		// Let the uplink send on this thread now. Otherwise a keystroke waits until the runtime has noticed
-		// that the next read blocks, and has woken another thread.
+		// Yield so that the sending goroutine runs immediately. Otherwise each keystroke is delayed until the
+		// runtime notices the blocking read and wakes another thread.
 		runtime.Gosched()
 	}
 }
@@ -176,8 +176,7 @@ func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan str
 	return chunk, b.eof, b.changed
 }
 
-// forgotten reports whether the session host asks for input that it has acknowledged
-// before. The buffer no longer has that input.
+// forgotten reports whether the input at offset `taken` has already been discarded from the buffer.
 func (b *sendBuffer) forgotten(taken int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -33,7 +33,7 @@ func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
 	return nil
 }
 
-// maxLog limits what Logs reads, in bytes. The log that an agent keeps is smaller.
+// maxLog is the maximum number of bytes that Logs reads. A genuine agent log is always smaller.
 const maxLog = 64 << 20
 
 // FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context ends or
@@ -76,8 +76,8 @@ var errHungUp = errors.New("the agent closed the connection")
 // maxAfter limits the text that lastLine keeps, in bytes, because this text becomes part of a URL.
 const maxAfter = 1 << 10
 
-// lastLine forwards a log to w. It keeps the last complete line and everything after it. After a
-// reconnect, the agent searches for this text in its log and continues after it.
+// lastLine copies a log to w and remembers its tail, from the start of the last complete line. After a
+// reconnect, the agent searches its log for that tail to find where to resume.
 type lastLine struct {
 	w io.Writer
 	b []byte

@@ -5,10 +5,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Match performs the three-way match (R5). It checks that the agent runs as the account that SSH
-// authenticated, and that the plane confirmed the agent's credential for the machine that the person
-// selected. The third fact, the host key, was compared with its pin when the SSH connection was opened. uid
-// is the authenticated account; if it is negative, the account is not checked.
+// Match verifies that the client has reached the intended machine (R5). The agent must run as uid, the account
+// that SSH authenticated; a negative uid skips this check. The plane must also have confirmed that the agent's
+// credential belongs to `machine`. The SSH connection has already verified the host key.
 func Match(id wire.Identity, machine string, uid int) error {
 	switch {
 	case uid >= 0 && id.UID != uid:

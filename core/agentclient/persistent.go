@@ -21,7 +21,7 @@ func (p *persistent) say(text string) {
 	}
 }
 
-// connected is called when the agent has answered.
+// connected records a successful connection to the agent.
 func (p *persistent) connected() {
 	if !p.up.IsZero() {
 		return
@@ -32,10 +32,9 @@ func (p *persistent) connected() {
 	p.begun, p.up = true, time.Now()
 }
 
-// run calls the given function repeatedly. Each call uses one connection, returns when this
-// connection is lost, and reports whether the connection was useful. run returns when the context
-// ends, when there was no useful connection for too long, or when the function returns a
-// finalError. If the first connection fails, run returns the error and does not try again.
+// run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
+// The loop ends when ctx is done, when once() returns a finalError, or after too long without progress. A
+// failure of the very first connection is not retried.
 func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
 	back := backoff{patience: p.patience}
 	if back.patience == 0 {
@@ -69,7 +68,8 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 	}
 }
 
-// refusedFinally returns a finalError if the agent itself refused the request, and err otherwise.
+// refusedFinally wraps an error response from the agent in finalError, so that the request is not retried. It
+// returns other errors unchanged.
 func refusedFinally(err error) error {
 	if errors.As(err, new(*Error)) {
 		return &finalError{err}

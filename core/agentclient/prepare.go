@@ -45,8 +45,8 @@ func (f *prepareFollower) header() string {
 	return wire.HeaderPrepare + ": follow\r\n"
 }
 
-// final returns the final response from next(). It writes out the script output that arrives in interim
-// responses.
+// final calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
+// output, which is copied to f.out.
 func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Response, error) {
 	if f == nil {
 		return next()
@@ -54,7 +54,7 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 	late := time.AfterFunc(prepareSilence, f.silent)
 	resp, err := next()
 	if !late.Stop() {
-		f.silent() // waits until the timer's call has returned
+		f.silent() // blocks until the timer's own call to silent() has finished
 	}
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {

@@ -13,8 +13,8 @@ import (
 // The syntax is that of ECMA-48. The queries are those in "XTerm Control Sequences". Control strings
 // have too many dialects to list their queries, so replay keeps only the strings that knownString accepts.
 type replay struct {
-	held      []byte   // the beginning of a sequence; empty between sequences
-	reporting []string // the reportingModes that the output has switched on
+	held      []byte   // the incomplete escape sequence read so far, if any
+	reporting []string // the entries of reportingModes that the replayed output has enabled
 }
 
 const (
@@ -28,12 +28,12 @@ const (
 	maxSequence = 4096
 )
 
-// reportingModes are private modes in which a terminal reports its focus, color scheme or size, possibly as
-// soon as the mode is enabled. replay switches them on only after the old output, and only if the program has
-// left them on.
+// reportingModes are the DEC private modes that make a terminal report its focus, color scheme or size.
+// Enabling one can trigger a report at once. They are therefore enabled only after the replay, and only if the
+// remote program has left them on.
 var reportingModes = []string{"1004", "2031", "2048"}
 
-// filter returns the next piece of output without its queries.
+// filter returns p with terminal queries removed.
 func (r *replay) filter(p []byte) []byte {
 	out := make([]byte, 0, len(p))
 	for _, b := range p {
@@ -42,7 +42,7 @@ func (r *replay) filter(p []byte) []byte {
 	return out
 }
 
-// end returns the bytes that must come between the old output and the new output.
+// end finishes the replay. It returns the bytes to write before live output begins.
 func (r *replay) end() (out []byte) {
 	for _, mode := range r.reporting {
 		out = append(out, "\x1b[?"+mode+"h"...)
@@ -62,7 +62,7 @@ func (r *replay) add(out []byte, b byte) []byte {
 		if r.held = r.held[:0]; b == escape {
 			r.held = append(r.held, b)
 		}
-	case len(r.held) == 0, b < ' ' && !inString: // a control character acts even inside a sequence
+	case len(r.held) == 0, b < ' ' && !inString: // terminals execute control characters even inside an escape sequence
 		out = append(out, b)
 	default:
 		if len(r.held) < maxSequence {

@@ -18,8 +18,8 @@ import (
 // ErrNoReverse means that agentd is too old for reverse forwards.
 var ErrNoReverse = errors.New("the machine's agent is too old for a reverse forward")
 
-// reversePatience is how long a Listener keeps trying to reconnect. A Listener should survive while a
-// laptop sleeps, just as a local port does.
+// reversePatience is how long a Listener keeps trying to reconnect. It is long so that a reverse forward
+// survives a laptop's sleep, as a local forward does.
 const reversePatience = 30 * 24 * time.Hour
 
 // Listener is a port or socket on a machine. Connections to it are forwarded to this client.
@@ -71,7 +71,8 @@ func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived 
 	})
 }
 
-// awaitArrivals speaks wire.UpgradeReverse until the connection or the context ends.
+// awaitArrivals calls arrived() for each incoming connection that the agent announces on conn (see
+// wire.UpgradeReverse). It returns when conn fails or ctx is done.
 func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -87,7 +88,7 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 			case <-ctx.Done():
 				return
 			case <-time.After(wire.ReverseHeartbeat):
-				conn.Write([]byte{0}) // after an error, the read fails too
+				conn.Write([]byte{0}) // a write error also makes the next read fail
 			}
 		}
 	})
@@ -98,13 +99,13 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 	}
 }
 
-// Accept takes one waiting connection. Canceling ctx does not close the returned connection.
+// Accept returns the next incoming connection. Canceling ctx does not close the returned connection.
 func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
 	conn, _, err := l.client.connect(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
 	return conn, err
 }
 
-// connect upgrades a GET request, and returns its connection and the header of the answer.
+// connect sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
 func (c *Client) connect(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
 	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, protocol)
 	if err != nil {

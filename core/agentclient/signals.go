@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// signalPatience is how long a signal waits for a connection to the session. After that, the signal
-// interrupts the client.
+// signalPatience is how long a disconnected client holds a signal for the remote command. If there is still no
+// connection after that, the signal interrupts the client itself.
 const signalPatience = 5 * time.Second
 
 // pendingSignals holds the signals that the session host has not confirmed.
@@ -55,11 +55,10 @@ func appendSignal(buf []byte, name string) []byte {
 	return frame.Append(frame.Append(buf, frame.Signal, []byte(name)), frame.Ping, nil)
 }
 
-// apart handles signals while there is no connection to the session. The caller closes onItsWay once the
-// request has a connection, because from then on the agent may have received the request. A signal before
-// that cancels the returned context. A later signal is kept for the command, and cancels the context only
-// after signalPatience. When the attempt to connect has ended, the caller calls settled(), which stops the
-// signal handling and reports whether a signal canceled the context.
+// apart handles signals during a connection attempt. The caller closes onItsWay as soon as the request could
+// reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
+// queued for the remote command and cancels the context only after signalPatience. The caller must call
+// settled() after the attempt. It stops signal handling and reports whether a signal canceled the context.
 func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done, ended := make(chan struct{}), make(chan struct{})

@@ -21,14 +21,15 @@ const (
 	sshAgentSign = 13
 )
 
-// sshAgentTimeout limits one request. The person may have to confirm the request or touch a hardware key.
+// sshAgentTimeout is the timeout for one ssh-agent request. The person may have to confirm the request or
+// touch a hardware key.
 const sshAgentTimeout = 2 * time.Minute
 
 // ErrNoForwarding means that agentd is too old to forward an ssh-agent.
 var ErrNoForwarding = errors.New("the machine's agent is too old to forward an ssh-agent")
 
-// LendSSHAgent lets a session use the ssh-agent at the local socket until stop() is called. It returns
-// the value of SSH_AUTH_SOCK for the session. The session need not exist yet. LendSSHAgent reconnects
+// LendSSHAgent forwards the ssh-agent at the socket path `local` to a session until stop() is called. It
+// returns the value of SSH_AUTH_SOCK for the session. The session need not exist yet. LendSSHAgent reconnects
 // if the connection is lost.
 func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remote string, stop func(), err error) {
 	open := func(ctx context.Context) (*http.Response, error) {
@@ -88,7 +89,8 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 	}
 }
 
-// askSSHAgent returns the answer of the local ssh-agent, or a refusal.
+// askSSHAgent sends a request to the local ssh-agent and returns the response. If the request is not allowed
+// or cannot be delivered, it returns a failure message.
 func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	refusal := []byte(wire.SSHAgentFailure)
 	if kind := request[4]; kind != sshAgentList && kind != sshAgentSign || signsForFleet(request) {
@@ -101,7 +103,7 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 		return refusal
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
-	conn.Write(request) // after an error, the read fails too
+	conn.Write(request) // a write error also makes the next read fail
 	answer, err := wire.ReadSSHAgentMessage(conn)
 	if err != nil {
 		return refusal
@@ -114,7 +116,7 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 // other machines.
 func signsForFleet(request []byte) bool {
 	for _, after := range bytes.Split(request, []byte("SSHSIG"))[1:] {
-		if len(after) > 4 && bytes.HasPrefix(after[4:], []byte("fleet")) { // the namespace follows its length
+		if len(after) > 4 && bytes.HasPrefix(after[4:], []byte("fleet")) { // skip the 4-byte length prefix
 			return true
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // TreeAnswer is the agent's answer to a wire.TreeRequest.
 type TreeAnswer struct {
 	As  string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
-	Sum string // the checksum that the agent uses, as in wire.TreeRequest
+	Sum string // the agent's checksum algorithm, as in wire.TreeRequest
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not

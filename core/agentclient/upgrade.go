@@ -83,7 +83,7 @@ func connection(protocol string) string {
 	return "Connection: Upgrade\r\nUpgrade: " + protocol + "\r\n"
 }
 
-// buffered is a connection from which some bytes were already read.
+// buffered is a connection whose Read first returns the bytes that arrived along with the HTTP header.
 type buffered struct {
 	net.Conn
 	ahead []byte
@@ -98,7 +98,7 @@ func (r *buffered) Read(p []byte) (int, error) {
 	return r.Conn.Read(p)
 }
 
-// CloseWrite closes the writing direction, or the whole connection if that is not possible.
+// CloseWrite half-closes the connection. If half-close is unsupported, it closes the connection fully.
 func (r *buffered) CloseWrite() error {
 	if h, ok := r.Conn.(interface{ CloseWrite() error }); ok {
 		return h.CloseWrite()

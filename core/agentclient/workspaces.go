@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// scriptTimeout is how long the client waits for a response if the agent first has to wait for
-// clones and scripts, or for a slow disk. A lost connection is noticed earlier.
+// scriptTimeout is the response timeout for requests that can involve clones, scripts or a slow disk. Lost
+// connections are detected independently of this timeout.
 const scriptTimeout = 26 * time.Hour
 
 // Workspaces lists the workspaces.

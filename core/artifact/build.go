@@ -24,11 +24,10 @@ type Build struct {
 	Version  string
 	Files    map[string][]byte // name → content
 	Links    map[string]string // name of a symbolic link → name of a file
-	Out      string            // the directory for the artifact's three files
+	Out      string            // output directory for the archive, manifest and signature
 }
 
-// epoch is the modification time of every file in the archive. With the real times, two
-// builds would differ.
+// epoch is the modification time of every file in the archive. A fixed time makes builds reproducible.
 var epoch = time.Unix(0, 0)
 
 // Write packs, signs and writes the artifact, and returns its content hash.

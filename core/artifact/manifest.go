@@ -64,7 +64,7 @@ const (
 	Agent   = "agentd"
 	Shim    = "agentd-shim"
 	Probes  = "agentd-probes" // a link to Plugins
-	Plugins = "fleet-plugins" // all first-party plugins in one program; each plugin's name is a link to it
+	Plugins = "fleet-plugins" // the multi-call binary for all first-party plugins, which are symlinks to it
 	Lock    = "plugins.lock"
 	// ManifestFile and SignatureFile are stored in the version directory too. A program on the
 	// machine can therefore verify the files without the workstation.
@@ -96,9 +96,8 @@ func SupportedPlatform(goos, goarch string) bool {
 // plainName matches a valid file name. It is compiled on first use to keep startup fast.
 var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 
-// ParseManifest decodes and checks a manifest. In a valid manifest, every name is a direct
-// entry of the version directory, every link points to a file in the manifest, and the required programs
-// exist.
+// ParseManifest decodes and checks a manifest. In a valid manifest, no file name contains a directory, every
+// link points to a file in the manifest, and the required programs exist.
 func ParseManifest(b []byte) (*Manifest, error) {
 	bad := func(format string, args ...any) (*Manifest, error) {
 		return nil, fmt.Errorf("malformed manifest: "+format, args...)
@@ -162,7 +161,7 @@ func isHash(s string) bool {
 	return err == nil && len(b) == sha256.Size && s == strings.ToLower(s)
 }
 
-// Encode returns the bytes that are signed.
+// Encode serializes the manifest. The artifact's signature covers exactly these bytes.
 func (m *Manifest) Encode() ([]byte, error) {
 	b, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
@@ -177,10 +176,10 @@ func ID(manifest []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// BaseName returns the name of an artifact's files without their extensions.
+// BaseName returns the file name, without extension, shared by an artifact's archive, manifest and signature.
 func BaseName(goos, goarch string) string { return "fleet-agent-" + goos + "-" + goarch }
 
-// Sums returns the input of `sha256sum -c` for the version directory.
+// Sums returns the manifest's file hashes in the format that `sha256sum -c` reads.
 func (m *Manifest) Sums() string {
 	var b strings.Builder
 	for _, f := range m.Files {
@@ -196,5 +195,5 @@ func Unsupported(platform string) error {
 	return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64", platform)
 }
 
-// VersionDir returns the directory of a version on the machine.
+// VersionDir returns the directory in which the artifact with this ID is installed on a machine.
 func VersionDir(dataDir, id string) string { return path.Join(dataDir, "versions", id) }

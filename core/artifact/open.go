@@ -28,8 +28,8 @@ type Artifact struct {
 	archive   []byte // the verified archive, if the artifact comes from a bundle
 }
 
-// Find opens the platform's artifact in the first directory that has one. If there is
-// none, the error names all directories.
+// Find searches dirs in order and opens the first artifact for the platform. If there is none, the error lists
+// the directories searched.
 func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error) {
 	if !SupportedPlatform(goos, goarch) {
 		return nil, Unsupported(goos + "/" + goarch)
@@ -55,8 +55,7 @@ func Open(manifest string, signers Signers) (*Artifact, error) {
 	a.Path = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
 	f, err := os.Open(a.Path)
 	if err != nil {
-		// The error is not wrapped. Otherwise Find would see fs.ErrNotExist for a
-		// manifest without an archive, and would report a missing artifact.
+		// Use %v instead of %w: if Find saw fs.ErrNotExist, it would mistake a missing archive for a missing artifact.
 		return nil, fmt.Errorf("cannot open artifact: %v", err)
 	}
 	defer f.Close()
@@ -97,7 +96,7 @@ func verified(path string, manifest, signature []byte, signers Signers) (*Artifa
 	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by}, nil
 }
 
-// checkArchive compares an archive with the manifest. `path` is used only in error messages.
+// checkArchive verifies that an archive has the hash given in the manifest. `path` is used only in error messages.
 func (a *Artifact) checkArchive(path string, archive io.Reader) error {
 	h := sha256.New()
 	n, err := io.Copy(h, io.LimitReader(archive, maxArchive+1))

@@ -54,7 +54,7 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 type agentPort struct {
 	target Target
 	caller secret.Digest // digest of the token that every request must carry
-	slots  chan struct{} // one element for each open connection
+	slots  chan struct{} // semaphore that limits the number of open connections
 }
 
 func newAgentPort(target Target, caller secret.Digest) *agentPort {
@@ -81,9 +81,8 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 			if secret.Match(secret.Of(t).Digest(), p.caller) < 0 || !ok || !loopback.Admit(r) {
-				// The client gets this response only if an earlier request on the same connection
-				// had a valid token. Otherwise loopback.Conn replaces the response by
-				// loopback.Refusal.
+				// The client gets this response only if an earlier request on the same connection had a valid token.
+				// Otherwise loopback.Conn replaces the response with loopback.Refusal.
 				w.WriteHeader(http.StatusUnauthorized)
 				return
 			}
@@ -134,7 +133,7 @@ func (g *guardedPort) enter() bool {
 	}
 }
 
-// slotted is a connection that frees its slot when it is first closed.
+// slotted is a connection that holds a slot in the agentPort.slots semaphore. The first Close releases it.
 type slotted struct {
 	*net.TCPConn
 	free func()

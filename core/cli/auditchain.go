@@ -10,13 +10,13 @@ import (
 // auditChain verifies a plane's audit log by recomputing the hash of every entry. The log must contain the
 // last entry that an earlier run verified.
 //
-// The plane's operator can prune the oldest entries, which adds a wire.ActionAuditPrune entry to the log. A
-// pruned log is valid only if no entry after the previously verified one was removed.
+// The plane's operator can prune the oldest entries, which adds a wire.ActionAuditPrune entry to the log.
+// Verification fails if pruning removed entries that were added since the previous run.
 type auditChain struct {
 	known    wire.AuditHead // the last entry that an earlier run verified; zero on the first run
 	removed  wire.AuditHead // the newest pruned entry; zero if the log was never pruned
 	head     wire.AuditHead // the last entry that this run has verified
-	recorded bool           // true once this run has seen the audit entry that documents the removal of old entries
+	recorded bool           // true once this run has seen the entry that records the pruning
 }
 
 const auditBrokenHint = "save the plane's current log (fleet audit --jsonl), and compare it with the copy written by planed serve --audit-sink;\n" +
@@ -56,7 +56,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 	return nil
 }
 
-// begin checks that the log can start with the entry e.
+// begin verifies that e is acceptable as the first entry of the log, which may have been pruned.
 func (c *auditChain) begin(e wire.AuditEntry) error {
 	c.head.Hash = wire.AuditGenesis
 	if e.Seq <= 1 {

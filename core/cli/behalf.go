@@ -95,8 +95,8 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	},
 }
 
-// reads wraps a read-only command. Begin is called when the command succeeds, or earlier if the output buffer
-// fills up.
+// reads wraps a read-only command so that it calls Behalf.Begin when it succeeds, or earlier if its output
+// fills the buffer.
 func reads(b Behalf, cmd *command.Command, flags ...string) *command.Command {
 	cmd.Verbs = nil
 	run := begins(b, cmd).Run
@@ -107,8 +107,8 @@ func reads(b Behalf, cmd *command.Command, flags ...string) *command.Command {
 	return unless(cmd, flags...)
 }
 
-// begins wraps a command so that it calls Begin on success. On failure, Begin is not called, so the client
-// reruns the command and reports the error.
+// begins wraps a command so that it calls Behalf.Begin only on success. After a failure, the client process
+// reruns the command itself and reports the error.
 func begins(b Behalf, cmd *command.Command) *command.Command {
 	run := cmd.Run
 	cmd.Run = func(ctx context.Context, c *command.Call) error {
@@ -121,8 +121,9 @@ func begins(b Behalf, cmd *command.Command) *command.Command {
 	return cmd
 }
 
-// unless wraps a command so that it fails in the cases that the client must handle itself: one of the given
-// flags is set, an input file is readable only by the client, or a selector replaces the MACHINE argument.
+// unless wraps a command so that fleet-host declines it in three cases: one of `flags` is set, only the client
+// process can read an input file, or a selector replaces the MACHINE argument. The client process then runs
+// the command itself.
 func unless(cmd *command.Command, flags ...string) *command.Command {
 	run := cmd.Run
 	cmd.Run = func(ctx context.Context, c *command.Call) error {

@@ -81,8 +81,8 @@ than 100 machines in groups of up to 256, unless --parallel or --max-failed is s
 		}}
 }
 
-// unlinkDeleted removes the links to deleted machines in a single write, even after an interrupt. If fleet is
-// killed first, the links remain, just as they do when somebody else deletes a machine.
+// unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
+// that remain because fleet was killed are harmless: the same happens when somebody else deletes a machine.
 func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Machine) error {
 	if len(machines) == 0 {
 		return nil
@@ -150,8 +150,8 @@ func renameCommand() *command.Command {
 		}}
 }
 
-// Rename renames a machine at the plane. It also updates the name in the locally stored link and order
-// address, because commands look up both by name.
+// Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
+// the machine's SSH link and its saved address for orders.
 func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
 	m, err := client.Rename(ctx, id, name)
 	if err != nil {

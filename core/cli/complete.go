@@ -17,8 +17,8 @@ import (
 // placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
 // candidates, because an error message would disrupt the line being typed.
 
-// lookUpWithin is the timeout for asking the plane or another program. It is shorter than the overall
-// completion timeout, which leaves time to fall back to the local links if the plane does not answer.
+// lookUpWithin is the timeout for fetching completions from the plane or another program. It is shorter than
+// the overall completion timeout, to leave time for falling back to locally linked machines.
 const lookUpWithin = 700 * time.Millisecond
 
 func completeValues(ctx context.Context, c *command.Call, s command.Slot) (found []command.Candidate, files bool) {
@@ -36,7 +36,7 @@ func completeValues(ctx context.Context, c *command.Call, s command.Slot) (found
 		return completeSessions(ctx, c), false
 	case s.Takes("WORKSPACE"), s.Takes("NAME") && strings.HasPrefix(s.Command, "workspace "):
 		return completeWorkspaces(ctx, c), false
-	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // these directories are on the machine
+	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // remote directories, so local paths would be wrong
 		paths := completePaths(ctx, c, c.Arg(0), "", s.Word)
 		return slices.DeleteFunc(paths, func(p command.Candidate) bool { return !strings.HasSuffix(p.Word, "/") }), false
 	case s.Takes("HOST"):

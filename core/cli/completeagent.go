@@ -89,8 +89,7 @@ func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.C
 const (
 	// maxListedBytes limits the memory used for one directory listing.
 	maxListedBytes = 4 << 20
-	// maxFollowed limits extra requests: symbolic links are resolved only if there are at most this many
-	// matches.
+	// maxFollowed is the largest number of matches for which symlinks are resolved. Each one costs a request.
 	maxFollowed = 2
 )
 

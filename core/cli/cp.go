@@ -75,8 +75,8 @@ func checkPlaces(src, dst *copyPlace, recursive bool) error {
 	return nil
 }
 
-// localError converts an error about a local file. Exit code 5 is reserved for things that are missing at the
-// plane or on a machine, so a missing local file gets the general exit code 1.
+// localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
+// for things that are missing at the plane or on a machine.
 func localError(err error) error {
 	final := refused(err)
 	if final == nil {
@@ -110,8 +110,8 @@ func parsePlace(word string) *copyPlace {
 	return &copyPlace{word: word, machine: word[:colon], path: word[colon+1:]}
 }
 
-// base returns the last element of the path, or "." if the path means a directory's contents. The result
-// depends only on the command line, so a machine cannot influence it.
+// base returns the last element of the path, or "." if only the directory's contents are to be copied. The
+// result depends only on the command line, so a machine cannot influence it.
 func (p *copyPlace) base() string {
 	trimmed := strings.TrimRight(p.path, "/")
 	switch b := path.Base(trimmed); {
@@ -134,14 +134,13 @@ type copyRun struct {
 	mu       sync.Mutex
 	failed   int64
 	problems []wire.CopyProblem
-	said     map[wire.CopyProblem]bool // problems that this or an earlier attempt has printed
+	said     map[wire.CopyProblem]bool // problems already printed, so that a retry does not repeat them
 	reached  int64                     // the progress of this attempt: copied files plus copied bytes
 	furthest int64                     // the highest value of "reached" in any earlier attempt
 }
 
-// uselessTries is the minimum number of consecutive attempts without progress before fleet gives up. A timeout
-// alone could expire too early, because each attempt starts with a slow comparison of the files that are
-// already copied.
+// uselessTries is how many consecutive attempts must make no progress before fleet may give up. A timeout
+// alone could expire too early, because each attempt first spends time comparing the files already copied.
 const uselessTries = 5
 
 // attempts runs the copy, and retries whenever the connection is lost. It returns when the copy is complete or
@@ -202,8 +201,8 @@ func refused(err error) error {
 	return nil
 }
 
-// carrier is a Target that can delegate a copy attempt to fleet-host. fleet-host owns the connection to the
-// machine, so the data does not have to pass through this process.
+// carrier is a Target that can delegate a copy attempt to fleet-host. Because fleet-host owns the SSH
+// connection, the data then bypasses this process.
 type carrier interface {
 	Carry(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error)
 }

@@ -26,8 +26,8 @@ import (
 
 var copySpec = fanout.Spec{Does: "copy to it", Linked: true, Trailing: true}
 
-// selectedMachine is the value of copyPlace.machine when a selector chooses the machines. No real machine can
-// have this name.
+// selectedMachine is a placeholder in copyPlace.machine that stands for each machine matched by a selector. It
+// cannot collide with a real machine name.
 const selectedMachine = "*"
 
 func runCp(ctx context.Context, c *command.Call, reach Reach) error {
@@ -78,7 +78,7 @@ func copySelection(c *command.Call) (*fanout.Selection, error) {
 	return nil, nil
 }
 
-// copyArguments parses and checks SRC… and DST. It does not connect.
+// copyArguments parses and checks SRC… and DST. It does not contact any machine.
 func copyArguments(c *command.Call, selector bool) (sources []copyPlace, dst copyPlace, err error) {
 	last := len(c.Args) - 1
 	dst = *parsePlace(c.Args[last])

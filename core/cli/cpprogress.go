@@ -40,7 +40,7 @@ func newCopyProgress(c *command.Call) *copyProgress {
 // total sets the size of the copy, which is known only if a single file is copied.
 func (p *copyProgress) total(size int64) { p.size.Store(size) }
 
-// at updates the displayed numbers of copied files and bytes.
+// at records how many files and bytes have been copied so far, and updates the display.
 func (p *copyProgress) at(files, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

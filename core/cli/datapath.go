@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Target is a machine that a command connects to. The machine must pass the three-way match (R5) before any
-// stream to its agent is opened.
+// Target is a machine that a command connects to. No stream to its agent is opened until the SSH account, the
+// host key and the plane's machine record have been verified (R5).
 type Target interface {
 	agentclient.Dialer
 	ID() string
@@ -30,11 +30,11 @@ type Target interface {
 
 // Reach finds machines and connects to their agents.
 type Reach struct {
-	// Find returns the machine that an argument names.
+	// Find resolves a MACHINE argument.
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error)
-	// Behalf represents the client when fleet-host runs a command for it. Otherwise Behalf is nil.
+	// Behalf is set only when fleet-host runs a command for another fleet process. It represents that process.
 	Behalf Behalf
 }
 
@@ -50,7 +50,7 @@ func DataPath(reach Reach) []*command.Command {
 
 const groupReach = "Reaching machines"
 
-// with connects to the machine named by the first argument, and calls f() with a client for its agent.
+// with calls f() with an agent client for the machine named by the command's first argument.
 func with(ctx context.Context, c *command.Call, reach Reach, f func(*fanout.One, Target, *agentclient.Client) error) error {
 	if err := fanout.CheckWord(c.Arg(0)); err != nil {
 		return err
@@ -102,8 +102,8 @@ func reached(reach Reach, do deed) fanout.Do {
 	}
 }
 
-// endless returns an error if more machines are selected than --parallel allows. If a command runs until it is
-// interrupted, the machines beyond that limit would never get their turn.
+// endless checks that all selected machines can run at once under --parallel. Commands that run until
+// interrupted need this check, because queued machines would never start.
 func endless(c *command.Call, what string, machines []fanout.Machine) error {
 	if n := c.Int("parallel"); !c.Bool("dry-run") && len(machines) > n {
 		return fault.Usagef("%s does not end by itself, so --parallel must be at least %d", what, len(machines)).
@@ -180,7 +180,7 @@ func connections(c *command.Call, t Target) func(text string) {
 	return func(text string) { c.Notef("fleet: %s: %s", t.Name(), text) }
 }
 
-// remoteExit turns the exit code of a remote command into an outcome.
+// remoteExit converts the result of a remote command, including its exit code, to a fanout.Outcome.
 func remoteExit(err error) (fanout.Outcome, error) {
 	var exit *command.Exit
 	if errors.As(err, &exit) {

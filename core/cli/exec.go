@@ -203,8 +203,8 @@ func unread(err error) bool {
 }
 
 // endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
-// that a shell would report for SIGPIPE. It sends SIGTERM, because many programs ignore SIGPIPE. Such programs
-// expect a write error instead, but the remote command's writes still succeed.
+// that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE. Many programs ignore SIGPIPE and
+// rely on a write error, which a remote command never gets.
 func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
 	defer cancel()
@@ -324,7 +324,7 @@ type streams struct {
 	signals bool    // pass the first interrupt to the command
 }
 
-// attached connects this process's standard streams to a session, and converts the session's result to an exit
+// attached connects the local standard streams to a session, and converts the session's result to an exit
 // code. On an interrupt, it either forwards the signal, or disconnects and leaves the command running.
 func attached(parent context.Context, o *fanout.One, t Target, with streams, run func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error)) error {
 	c := o.Call
@@ -364,7 +364,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
 	restore()                                      // leave raw mode first, or the messages below would be misaligned
-	if err != nil || exit.Gone || exit.Code != 0 { // keep the modes after a success: commands such as tput set them on purpose
+	if err != nil || exit.Gone || exit.Code != 0 { // reset terminal modes only on failure; tput and the like set them on purpose
 		modes.reset()
 	}
 	if unread(err) {
@@ -443,8 +443,8 @@ func untilLeft(ctx context.Context, run func() (*frame.ExitStatus, error)) (exit
 	}
 }
 
-// signals catches interrupts and calls cancel() for each one. If "first" is set, the first interrupt is sent
-// to the returned channel instead.
+// signals installs a handler that calls cancel() on every interrupt. If `first` is true, the first interrupt
+// goes to the returned channel instead, to be forwarded to the remote command.
 func signals(c *command.Call, first bool, cancel context.CancelCauseFunc) (<-chan string, func()) {
 	got, out, done := make(chan os.Signal, 4), make(chan string, 4), make(chan struct{})
 	stop := c.Signals(got, quick.Signals()...)

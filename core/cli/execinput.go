@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// maxSharedInput is the maximum number of input bytes that fleet sends to several machines. The input may be
-// secret, so it is kept in memory instead of a temporary file.
+// maxSharedInput is the size limit, in bytes, for standard input when fleet exec runs on several machines. The
+// input may be secret, so it is buffered in memory and not in a temporary file.
 const maxSharedInput = 64 << 20
 
 // sharedInput reads the standard input that fleet sends to several machines. It reads everything before any

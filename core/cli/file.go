@@ -101,7 +101,7 @@ const listAtMost = 1 << 20
 // sortAtMost limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
 const sortAtMost = 20_000
 
-// listBytes and sortBytes are the memory limits, in bytes, that accompany listAtMost and sortAtMost. Limiting
+// listBytes and sortBytes limit the memory, in bytes, for a --json listing and for a sorted listing. Limiting
 // the number of entries is not enough, because a compromised machine can send very long names.
 const (
 	listBytes = 512 << 20

@@ -176,7 +176,7 @@ func notTarget(t string) string {
 }
 
 const (
-	// maxForwarded is how many connections one command forwards at the same time.
+	// maxForwarded limits the concurrent connections of one fleet forward command.
 	maxForwarded = 512
 	// sessionEvery is how often fleet checks whether the session named by --session is still running.
 	sessionEvery = 2 * time.Second
@@ -255,7 +255,7 @@ type forwarding struct {
 	wg     sync.WaitGroup
 
 	mu   sync.Mutex
-	said string // the last printed problem
+	said string // the last error printed, to suppress repeats
 }
 
 func (f *forwarding) say(l net.Listener, target, machine string) error {

@@ -68,7 +68,8 @@ type grid struct {
 	above []int
 }
 
-// follow makes t a continuation of the previous grid, unless that grid is nil or has fewer columns.
+// follow makes t continue an already printed table, with the same column widths and no header. It does nothing
+// if `previous` is nil or has fewer columns than t.
 func (t *grid) follow(previous *grid) {
 	if previous != nil && len(previous.head) >= len(t.head) {
 		t.head, t.above = previous.head, previous.widths(anyWidth)

@@ -52,7 +52,8 @@ var functions = map[string]function{
 	"artifact bundle": runArtifactBundle, "artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
 }
 
-// bare is like the "functions" map, but for commands that can run without the person's directories.
+// bare holds the commands that do not need the person's configuration and state directories, keyed by full
+// command name.
 var bare = map[string]func(ctx context.Context, b Build, c *command.Call) error{
 	"plugin relay": runPluginRelay, "artifact build": runArtifactBuild, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
 }

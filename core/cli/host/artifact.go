@@ -176,7 +176,7 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	return links, nil
 }
 
-// describes is a function that runs a plugin. It returns the plugin's description and SHA-256 hash.
+// describes is the type of a function that runs a plugin to get its description and SHA-256 hash.
 type describes func(ctx context.Context, path string) (sdk.Description, string, error)
 
 // describeVendor returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To

@@ -42,10 +42,10 @@ func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.C
 	return p, client, err
 }
 
-// Introduce sets the report that the approving person sees.
+// Introduce stores the machine's description of itself, which is shown to the approver.
 func (b *byCode) Introduce(r wire.EnrollReport) { b.report = r }
 
-// Admit shows a code and waits for the approval.
+// Admit prints an approval code and waits until a logged-in person approves it.
 func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	installation, err := secret.ParseDigest(r.InstallationDigest)
 	if err != nil {
@@ -82,8 +82,8 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	return wire.AdmitAnswer{Machine: b.got.Machine, Generation: b.got.Generation, Status: wire.AdmitNew, Name: b.got.Name, Owner: b.got.Owner}, nil
 }
 
-// Machine builds the machine record from the approval response, because fetching the record from the plane
-// needs a login session. The installer compares the result with the agent's record.
+// Machine builds a machine record from the approval response, because fetching the real record would need a
+// login session. The installer checks that the agent reports the same machine.
 func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
 	if id != b.got.Machine || id == "" {
 		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", b.client.URL())
@@ -91,7 +91,7 @@ func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
 	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.got.Name, Owner: b.got.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
-// Delete fails, because it needs a login session.
+// Delete always fails, because deleting a machine needs a login session.
 func (b *byCode) Delete(context.Context, string) (wire.DeleteAnswer, error) {
 	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", b.client.URL())
 }

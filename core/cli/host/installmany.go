@@ -21,9 +21,8 @@ var manyHosts = fanout.Spec{Does: "install", Previews: true}
 
 // hostsRun holds the state of one `fleet install --hosts` run.
 //
-// The name and labels from the hosts file are applied only after the install has proved that the machine is
-// on the listed host (R5). Names and labels that the file omits are left unchanged. A run that fails
-// halfway can be repeated.
+// A machine gets its name and labels from the hosts file only after the install has verified its identity
+// (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
 type hostsRun struct {
 	replacer
 	env    *env

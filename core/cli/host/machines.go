@@ -65,7 +65,7 @@ func whenIdle(ctx context.Context, c *command.Call, in *install.Env, do func(con
 	}
 }
 
-// onMachines calls do() for every selected machine. "done" is the success message, such as "updated".
+// onMachines calls do() for every selected machine. The `done` argument is the success message, such as "updated".
 func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, done string, do deed) error {
 	sel, err := spec.Parse(c)
 	if err != nil {
@@ -119,7 +119,7 @@ func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, 
 	}, nil)
 }
 
-// doneWords describes the result for one machine. It uses the message "done" if something changed.
+// doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.
 func doneWords(done string, doc *wire.Install) string {
 	if n := len(doc.Steps); n > 0 && doc.Steps[n-1].Status == wire.StepSkipped && doc.Steps[n-1].Detail != "" {
 		return doc.Steps[n-1].Detail
