@@ -396,7 +396,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		case p.Dir == "" || p.Dir != filepath.Base(p.Dir) || strings.HasPrefix(p.Dir, ".") || strings.ContainsRune(p.Dir, 0):
 			return bad("invalid directory %q for an additional repository", p.Dir)
 		case seen[p.Dir]:
-			return bad("two repositories have the directory %s", p.Dir)
+			return bad("two repositories would use the same directory %s", p.Dir)
 		}
 		seen[p.Dir] = true
 	}

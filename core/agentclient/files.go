@@ -69,7 +69,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 				return err
 			}
 		default:
-			return errors.New("cannot read the agent's listing: a line names no file")
+			return errors.New("cannot read the agent's listing: a line contains no directory entry")
 		}
 	}
 	if ctx.Err() != nil {

@@ -33,8 +33,8 @@ func (p *persistent) connected() {
 }
 
 // run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
-// The loop ends when ctx is done, when once() returns a finalError, or after too long without progress. A
-// failure of the very first connection is not retried.
+// The loop ends when ctx is done, when once() returns a finalError, or when reconnecting times out. A failure
+// of the very first connection is not retried.
 func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
 	back := backoff{patience: p.patience}
 	if back.patience == 0 {

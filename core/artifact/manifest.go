@@ -132,7 +132,7 @@ func ParseManifest(b []byte) (*Manifest, error) {
 		case !plainName().MatchString(f.Path) || f.Path == ManifestFile || f.Path == SignatureFile:
 			return bad("invalid file name %q", f.Path)
 		case i > 0 && m.Files[i-1].Path >= f.Path:
-			return bad("the files are not sorted at %q", f.Path)
+			return bad("the files are not sorted: %q is out of order", f.Path)
 		case f.Link == "" && (!isHash(f.SHA256) || f.Size < 0 || f.Mode&^0o777 != 0 || f.Mode&0o022 != 0):
 			return bad("invalid hash, size or mode of the file %q", f.Path)
 		case f.Link != "" && (f.SHA256 != "" || f.Size != 0 || f.Mode != 0):

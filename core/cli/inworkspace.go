@@ -40,9 +40,9 @@ func inWorkspace(ctx context.Context, c *command.Call, a *agentclient.Client, pa
 	return w.Path + "/" + path, nil
 }
 
-// showPrepare returns a context for starting a session. If standard output is a terminal, the context makes
-// fleet show the output of the workspace's prepare script. That output goes to standard error, but fleet-host
-// cannot tell whether its client's standard error is a terminal.
+// showPrepare returns a context that makes fleet copy the output of a workspace's prepare script to stderr in
+// interactive use. It tests whether stdout is a terminal, because fleet-host does not know this about its
+// client's stderr.
 func showPrepare(ctx context.Context, c *command.Call, o *fanout.One) context.Context {
 	if c.String("w") == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return ctx

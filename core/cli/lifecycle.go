@@ -20,7 +20,7 @@ func stopCommand(reach Reach) *command.Command {
 		"stop", func(ctx context.Context, _ *fanout.One, t Target, a *agentclient.Client) (*wire.AgentStatus, error) {
 			s, err := a.Stop(ctx, wire.ReasonPerson)
 			if unreachable(err) {
-				return t.Control(ctx, "stop") // this creates the latch even if no agent runs
+				return t.Control(ctx, "stop") // records the stop even if the agent is not running
 			}
 			return s, err
 		})
@@ -122,7 +122,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		switch {
 		case err == nil && s.Sessions > 0:
 			busy = many(s.Sessions, "session still runs", "sessions still run")
-		case err == nil && s.Workspaces > 0: // workspace scripts are running, and may be followed by a session that was requested before the drain
+		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
 			busy = many(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
 		case err == nil:
 			return s, nil

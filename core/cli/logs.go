@@ -131,8 +131,8 @@ func requestLog(ctx context.Context, o *fanout.One, p *planeclient.Client) (fano
 	return printLog(o, log, o.Int("n"))
 }
 
-// awaitLog waits until the machine uploads its log. It also accepts an upload for a later request, because
-// somebody else may request the log while fleet is waiting.
+// awaitLog waits until the machine uploads its log. If somebody else requests the log in the meantime, the
+// upload for that request is accepted too.
 func awaitLog(ctx context.Context, o *fanout.One, p *planeclient.Client, m wire.Machine) (log wire.Log, err error) {
 	asked, arrived := m.Requests.Logs, false
 	name := command.Quote(o.Label())
@@ -190,7 +190,7 @@ func showUploaded(ctx context.Context, o *fanout.One, p *planeclient.Client) (fa
 	return printLog(o, log, wire.MaxLogLines)
 }
 
-// printLog prints the last n lines of an uploaded log, which may be longer if somebody else requested it.
+// printLog prints the last n lines of an uploaded log. The upload can have more lines if somebody else requested it.
 func printLog(o *fanout.One, log wire.Log, n int) (fanout.Outcome, error) {
 	text := logtext.Tail([]byte(log.Text), n)
 	if log.Truncated && len(text) == len(log.Text) {

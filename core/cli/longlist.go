@@ -26,7 +26,7 @@ type longList[T any] struct {
 	enc         *json.Encoder // writes to the "text" buffer
 	table       func([]T) *grid
 	held        []T   // rows of the table that were not printed yet
-	printed     *grid // the previous part of the table
+	printed     *grid // the last batch of rows printed; supplies the column widths
 }
 
 func newLongList[T any](c *command.Call, table func([]T) *grid) *longList[T] {

@@ -70,8 +70,8 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 		}}
 }
 
-// noteRefused reports how many requests the plane has refused because their gate token was wrong. Machines
-// that send such requests appear absent.
+// noteRefused reports how many requests the plane has refused because their gate token was wrong. This
+// explains why some running machines may be listed as absent.
 func noteRefused(c *command.Call, list wire.Machines) {
 	if g := list.GateRefused; g != nil {
 		c.Notef("since %[2]s, %[1]s refused because of a wrong gate token; machines with a wrong token look absent", many(int(g.Requests), "request was", "requests were"), g.Since)

@@ -19,9 +19,9 @@ const (
 	sortInFile   = 8 << 30
 )
 
-// roomSorter sorts machines by capacity. The plane cannot paginate in this order, because capacities change
-// between requests. A long list spills to an unlinked temporary file, and only 24 bytes per row stay in
-// memory.
+// roomSorter sorts machines by spare capacity, such as free memory. The plane cannot paginate in this order,
+// because capacities change between requests. A long list spills to an unlinked temporary file, and only 24
+// bytes per row stay in memory.
 type roomSorter struct {
 	view    listView
 	dir     string // directory for the temporary file; "" means the system default

@@ -25,7 +25,7 @@ type listView struct {
 
 const sortKeys = "name, free-memory, free-disk, cpus or load"
 
-// rooms maps each value of --sort to its listView.room function.
+// rooms maps each --sort value to a function that computes a machine's sort key.
 var rooms = map[string]func(*wire.Capacity) float64{
 	"name":        nil,
 	"free-memory": func(c *wire.Capacity) float64 { return float64(c.MemoryBytes) },
@@ -67,7 +67,7 @@ func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 
 // link returns a machine's link, or a zero Link if the machine has none.
 func (v listView) link(id string) operator.Link {
-	links, _ := v.links() // an error matters only for -o wide, where listViewOf has already reported it
+	links, _ := v.links() // only -o wide needs the links, and listViewOf has already reported any error
 	return links[id]
 }
 

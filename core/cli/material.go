@@ -20,8 +20,8 @@ const (
 	// rollWait is the default value for --timeout.
 	rollWait = 15 * time.Minute
 	lookEach = time.Second
-	// drillBack is how long fleet keeps waiting after --timeout while a drill switches back to the old
-	// version.
+	// drillBack is the extra time, beyond --timeout, that fleet allows for a rotation drill to restore the old
+	// gate token.
 	drillBack = 10 * time.Minute
 )
 
@@ -62,18 +62,18 @@ func materialFlags(more ...ufcli.Flag) []ufcli.Flag {
 		command.DurationFlag("timeout", "give up after `D`; 0 means no limit", rollWait))
 }
 
-// mover implements the parts of a rotation that depend on the kind of material.
+// mover implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
 type mover interface {
 	kind() string
 	// begin and abort fill in req before it is sent. Both can call now() to get the rotation's current state.
 	// begin returns true if a rotation to the same value is already running.
 	begin(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) (joins bool, err error)
 	abort(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) error
-	// seen receives the rotation's state every second, and once more after the rotation ends.
+	// seen is called with the rotation's state every second, and once more after the rotation ends.
 	seen(ctx context.Context, r wire.MaterialRotation)
 }
 
-// gateMover rotates the gate token, which the plane creates.
+// gateMover is the mover for the gate token. The plane generates the new token itself.
 type gateMover struct{}
 
 func (gateMover) kind() string { return wire.MaterialGate }
@@ -85,7 +85,7 @@ func (gateMover) abort(context.Context, func() (wire.MaterialRotation, error), *
 }
 func (gateMover) seen(context.Context, wire.MaterialRotation) {}
 
-// word returns the fleet rotate subcommand for a kind of material.
+// word maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
 func word(kind string) string {
 	if kind == wire.MaterialTrust {
 		return "ca"
@@ -93,7 +93,7 @@ func word(kind string) string {
 	return kind
 }
 
-// thing returns the name that messages use for a kind of material.
+// thing returns the human-readable name of a material kind, such as "gate token".
 func thing(kind string) string {
 	switch kind {
 	case wire.MaterialGate:
@@ -148,7 +148,7 @@ func checkMaterial(c *command.Call, kind string) error {
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 	for _, w := range leave {
-		if strings.HasPrefix(w, "/") { // a URL path names the unknown callers of that endpoint, not a machine
+		if strings.HasPrefix(w, "/") { // not a machine, but a URL path that stands for an endpoint's unidentified callers
 			continue
 		}
 		if err := fanout.CheckWord(w); err != nil {
@@ -158,14 +158,14 @@ func checkMaterial(c *command.Call, kind string) error {
 	return nil
 }
 
-// resumes reports whether the command continues a running rotation instead of starting one. --resume always
-// does. fleet rotate url and fleet rotate ca also do if neither --to nor --abort is given.
+// resumes reports whether the command continues a running rotation instead of starting one. That is the case
+// with --resume, and for `fleet rotate url` and `fleet rotate ca` when neither --to nor --abort is given.
 func resumes(c *command.Call, kind string) bool {
 	return c.Bool("resume") || kind != wire.MaterialGate && !c.Bool("abort") && !c.IsSet("to")
 }
 
-// leaving returns the stragglers to skip: the --leave values and any positional arguments. Each is either a
-// machine, or a URL path that stands for all unknown callers of that endpoint.
+// leaving returns the clients that the rotation should not wait for: the --leave values and any positional
+// arguments. Each is a machine, or a URL path that stands for all unidentified callers of that endpoint.
 func leaving(c *command.Call) []string { return append(c.StringSlice("leave"), c.Args...) }
 
 // rotateMaterial runs fleet rotate gate, url and ca.
@@ -333,7 +333,7 @@ func rotationLeft(c *command.Call, r wire.MaterialRotation, err error) error {
 		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", word(r.Kind))
 }
 
-// holding returns the stragglers that still hold up the rotation, that is, those not named with --leave.
+// holding returns the stragglers that block the rotation: all except those skipped with --leave.
 func holding(all []wire.RotationStraggler) (held []wire.RotationStraggler) {
 	for _, s := range all {
 		if !s.Left {

@@ -42,7 +42,8 @@ func muxStart(ctx context.Context, c *command.Call) error {
 	return showMux(c, a.Mux)
 }
 
-// onMux sends a request to the mux. If no mux is running, it returns a status with Running set to false.
+// onMux sends a request to the process that shares SSH connections. If none is running, onMux returns a status
+// with Running set to false.
 func onMux(ctx context.Context, c *command.Call, op string) (*wire.Mux, error) {
 	none := &wire.Mux{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
 	o, err := mux.OptionsOf(c)
@@ -150,7 +151,7 @@ func muxGrid(m *wire.Mux, now time.Time) *grid {
 	return g
 }
 
-// forget asks the mux, if one is running, to close its connections to the given plane's machines.
+// forget closes any shared SSH connections to the given plane's machines.
 func forget(ctx context.Context, c *command.Call, plane string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

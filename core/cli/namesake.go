@@ -59,7 +59,8 @@ func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; use the IDs to tell them apart, or run fleet rename, or if that machine is gone: fleet delete %s", n, clean(n.ID))
 }
 
-// KnownLinks returns the links to pass to Namesakes. It ignores errors, because the links are optional.
+// KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links only add
+// detail to a warning.
 func KnownLinks(p *operator.Plane) []operator.Link {
 	links, _ := p.Links()
 	return links

@@ -118,7 +118,7 @@ func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	now = now.UTC().Truncate(time.Millisecond) // the signed text contains times in milliseconds
+	now = now.UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: c.String("id"), Workspace: req.Workspace, Dir: req.Dir, Replaces: c.String("replaces"), Alone: c.Bool("alone"),
 		TimeoutS: int64((c.Span("timeout") + time.Second - 1) / time.Second), SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(expires)}}
 	for _, a := range req.Argv {
@@ -228,8 +228,8 @@ func orderShow(reach Reach) func(context.Context, *command.Call) error {
 	}
 }
 
-// printProgram asks a linked machine which program an order has started. The machine may be offline, so
-// the timeout is short.
+// printProgram prints the name of the program that an order started, which it gets from the machine over SSH.
+// The timeout is short, because the machine may be offline.
 func printProgram(ctx context.Context, c *command.Call, reach Reach, o wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -65,7 +65,7 @@ func orderOutput(ctx context.Context, c *command.Call, reach Reach, machine, id 
 				return noOutput(o)
 			}
 		}
-		return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output of the order %s", m.Label(), id)
+		return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), id)
 	})
 }
 

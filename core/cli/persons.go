@@ -142,8 +142,8 @@ func onPerson(ctx context.Context, c *command.Call, show func(wire.Person) error
 	})
 }
 
-// unknownPerson adds the reason to a "not found" error: there is no such person, or the person has
-// not used their invitation yet. It returns all other errors unchanged.
+// unknownPerson improves a "not found" error by saying whether the person does not exist or is invited but has
+// never logged in. Other errors are returned unchanged.
 func unknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
 	f := fault.Of(err)
 	if f.Exit != fault.NotFound {
@@ -191,7 +191,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 	return flush()
 }
 
-// personChange returns the Run function of a command that changes a person.
+// personChange builds the Run function for a command that modifies a person's account, such as lock or rm.
 func personChange(do func(*planeclient.Client, context.Context, string) (wire.PersonChanged, error)) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		name, err := personNamed(c)
@@ -208,7 +208,8 @@ func personChange(do func(*planeclient.Client, context.Context, string) (wire.Pe
 	}
 }
 
-// sayChanged prints the result of changing a person, including any revoked sessions, tokens and invitations.
+// sayChanged prints the result of a change to a person's account, including any revoked sessions, tokens and
+// invitations.
 func sayChanged(c *command.Call, did wire.PersonChanged) error {
 	if c.WantsJSON() {
 		return c.Print(did)

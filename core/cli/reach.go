@@ -24,7 +24,7 @@ func overLinks() Reach {
 }
 
 // Identities returns a function that asks a linked machine's agent for its identity. The function first
-// verifies the machine with the three-way match.
+// verifies the machine against its SSH account, host key and machine record (R5).
 func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
 	reach := overLinks()
 	return func(ctx context.Context, c *command.Call, m fanout.Machine) (id *wire.Identity, err error) {
@@ -87,7 +87,7 @@ func (s *server) leave() error {
 	return host.Close()
 }
 
-// link prepares the connection to a machine over its link.
+// link returns a Target that reaches m through the SSH destination stored for it.
 func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
@@ -149,7 +149,7 @@ type linked struct {
 
 	mu     sync.Mutex
 	ahead  net.Conn // an unused stream that Token opened, kept for the next Dial
-	dialed bool     // set by the first Dial; later calls request a fresh stream, because a spare one may be broken
+	dialed bool     // true after the first Dial; redials skip pre-opened streams, which may be dead
 	warned bool
 }
 
@@ -183,8 +183,7 @@ func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text,
 	return conn, secret.Of(a.Token), nil
 }
 
-// Token opens a stream and returns the token that comes with it. The stream is kept for the
-// next Dial.
+// Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
 func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	if !renew {
 		conn, tok, err := t.stream(ctx, false)

@@ -82,7 +82,7 @@ type rotation struct {
 	fetch func(context.Context, string) (wire.Machine, error)
 }
 
-// one asks a single machine to rotate. With --wait, it waits until the machine has done so.
+// one asks a single machine to rotate its credential and, with --wait, waits until it has done so.
 func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 	failed := fanout.Outcome{Status: wire.StatusFailed}
 	select {
@@ -124,8 +124,8 @@ func waits(m wire.Machine, asked *wire.Time) bool {
 	return m.Requests.Rotate != nil && m.Requests.Rotate.Equal(asked.Time)
 }
 
-// rotated returns the outcome for a machine that has rotated or did not need to. "why" explains why no
-// rotation was needed, and is otherwise empty.
+// rotated returns the outcome for a machine whose credential is up to date. If the rotation was skipped, `why`
+// gives the reason.
 func rotated(m wire.Machine, why string) fanout.Outcome {
 	words := fmt.Sprintf("generation %d", m.Credential.Generation)
 	if m.Credential.Kind == wire.KindMTLS {
@@ -160,8 +160,8 @@ func outcome(m wire.Machine, status string, asked *wire.Time, words, detail stri
 	}}
 }
 
-// hindered returns the blocker that prevents the machine from rotating. It returns nil if there is
-// none, or if the machine is not present.
+// hindered returns the blocker that prevents the machine from rotating its credential. It returns nil if there
+// is none, or if the machine has not checked in recently.
 func hindered(m wire.Machine) *wire.Blocker {
 	i := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool {
 		return b.Code == "credential_unwritable" || b.Code == "certificate_unusable"
@@ -172,14 +172,15 @@ func hindered(m wire.Machine) *wire.Blocker {
 	return &m.Readiness.Blockers[i]
 }
 
-// behind reports whether one of the machine's outdated credentials has been used since the last check.
+// behind reports whether an outdated credential has been used since the machine last checked in. This suggests
+// that its disk was restored or copied.
 func behind(m wire.Machine) bool {
 	at := m.Credential.BehindAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }
 
-// barred reports whether the machine's old bearer token has been used since the last check, even though the
-// machine now has a certificate. Either the machine lost its key, or somebody else has the token.
+// barred reports whether a machine's old bearer token is still in use after its switch to a certificate. Only uses
+// since the last check-in are considered. Either the machine lost its key, or somebody else has the token.
 func barred(m wire.Machine) bool {
 	at := m.Credential.BarredAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))

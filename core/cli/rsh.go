@@ -76,7 +76,7 @@ The link of the machine decides how fleet connects. fleet therefore ignores the 
 // -o User.
 func rshRequest(c *command.Call) (req wire.SessionRequest, users []string) {
 	req = wire.SessionRequest{Shell: len(c.Rest) == 0, Stdin: !c.Bool("n"), Workspace: c.String("w"), Env: map[string]string{}}
-	if !req.Shell { // agents of every version set SHELL to the account's shell
+	if !req.Shell { // rely on $SHELL, which even old agents set to the login shell
 		req.Argv = []string{"/bin/sh", "-c", `exec "$SHELL" -c "$1"`, "sh", strings.Join(c.Rest, " ")}
 	}
 	if req.Stdin && !c.Bool("T") && (c.Bool("t") || req.Shell && command.IsTerminal(c.Stdin)) {

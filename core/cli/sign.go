@@ -24,7 +24,7 @@ import (
 // fleet-host creates the signatures.
 func signing(c *command.Call, p *operator.Plane, client *planeclient.Client) {
 	if c.String("token-file") != "" {
-		return // the token's owner may not be the person who is logged in
+		return // an automation token may belong to somebody else, so do not sign with the login key
 	}
 	client.SignWith(func(ctx context.Context, nonce string, change wire.Change, touch bool) (string, error) {
 		args := []string{"sign-change", "--json", "--plane", p.URL()}

@@ -108,10 +108,10 @@ func checkTo(c *command.Call, kind string) (url string, err error) {
 	return url, nil
 }
 
-// signedMover rotates material that a person signs: the URL or the root certificate of the plane.
+// signedMover rotates the plane's URL or root certificate. Both changes need a person's signature.
 type signedMover struct {
 	what   string
-	to     string // the new value
+	to     string // the new URL or root certificate
 	call   *command.Call
 	known  *operator.Plane
 	client *planeclient.Client
@@ -122,7 +122,7 @@ type signedMover struct {
 
 func (s *signedMover) kind() string { return s.what }
 
-// begin signs the new value, unless a rotation to the same value is running.
+// begin signs the new URL or root certificate, unless a rotation to that value is already running.
 func (s *signedMover) begin(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) (joins bool, err error) {
 	r, err := now()
 	if err != nil {
@@ -176,7 +176,8 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 	return planeclient.OneRoot(b)
 }
 
-// abort signs the old value again if some machines may already have switched to the new one.
+// abort prepares to roll the rotation back. If machines may have switched already, it signs a new statement
+// that tells them to return to the old URL or root certificate.
 func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotation, error), req *wire.RotationRequest) error {
 	r, err := now()
 	if err != nil || r.State != wire.RotationRunning || r.Back || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
@@ -198,9 +199,9 @@ func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotati
 	return s.sign(ctx, r, root, req)
 }
 
-// seen implements mover. In the first step of a URL rotation, seen connects to the new URL, because the plane
-// waits for that connection. When the rotation is done, seen saves the new URL. Connecting reveals the login
-// session's token, so the URL must be one that the person has typed or signed.
+// seen implements mover. A URL rotation proceeds only after a client has reached the new URL, so this method
+// connects to it. After the rotation, the method saves the new URL. The connection carries the login token, so
+// only a URL that the person has typed or signed is contacted.
 func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	if s.what != wire.MaterialURL {
 		return
@@ -253,8 +254,8 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 	return err
 }
 
-// same compares two values of the given kind. URLs must be equal. For root certificates, the bundle "a" must
-// contain the certificate "b".
+// same reports whether two URLs are equal or, for root certificates, whether the PEM bundle `a` contains the
+// certificate `b`.
 func same(kind, a, b string) bool {
 	if kind == wire.MaterialTrust {
 		return planeclient.HasRoot(a, b)

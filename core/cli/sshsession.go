@@ -36,9 +36,9 @@ func sessionEnv(t Target, given map[string]string) map[string]string {
 	return env
 }
 
-// forwardAgent lends the person's ssh-agent to a session, if -A or the SSH configuration asks for it,
-// and adds SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller
-// must call stop() when it leaves the session.
+// forwardAgent forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and
+// adds SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller must call stop() when it
+// leaves the session.
 func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient.Client, session string, env map[string]string) (stop func(), err error) {
 	options, asked := sshOptions(t), c.Bool("forward-agent")
 	switch {
@@ -47,8 +47,8 @@ func forwardAgent(ctx context.Context, c *command.Call, t Target, a *agentclient
 	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
 		return func() {}, nil
 	}
-	// Test the socket first. A stale one, as in an old tmux window, must not replace the working ssh-agent
-	// that somebody else has forwarded to this session.
+	// Check that the local socket works. Otherwise a stale SSH_AUTH_SOCK, common in old tmux windows, would
+	// displace a working ssh-agent that another client forwards to this session.
 	probe, err := net.DialTimeout("unix", c.File(options.Agent), time.Second)
 	switch {
 	case err != nil && asked:

@@ -83,7 +83,7 @@ type escape struct {
 	r     io.Reader
 	fresh bool        // the next character is the first one of a line
 	tilde bool        // the last character was a tilde at the start of a line
-	apart atomic.Bool // the connection to the machine is lost
+	apart atomic.Bool // true while the connection to the machine is down
 	leave context.CancelCauseFunc
 }
 

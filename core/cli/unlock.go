@@ -99,11 +99,12 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", clean(text))
 }
 
-// suspicious is the period before a lock in which a thief may have added keys. fleet warns about such keys.
+// suspicious is how far before an account lock fleet looks for added keys. It warns about those keys, because
+// an attacker may have added them.
 const suspicious = 24 * time.Hour
 
-// showKeysLeft lists the keys that remain after an unlock. For each key that was added shortly before the
-// lock, it also prints the command to remove that key.
+// showKeysLeft lists a person's remaining SSH keys after their account is unlocked. It also prints a removal
+// command for each key that was added shortly before the account was locked.
 func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {

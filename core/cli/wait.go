@@ -112,8 +112,8 @@ func probeIfBlocked(p *planeclient.Client, fetch func(context.Context, string) (
 	}
 }
 
-// rows fetches all selected machines with one request, so that waiting for a thousand machines
-// costs the plane no more than waiting for one. Calls within one interval share the response.
+// rows caches the records of the selected machines. It fetches them all in one request, so that waiting for a
+// thousand machines costs the plane no more than waiting for one. Calls within one interval share the response.
 type rows struct {
 	plane    *planeclient.Client
 	selector string

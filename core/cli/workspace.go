@@ -115,8 +115,8 @@ func envOf(c *command.Call) (map[string]string, error) {
 	return env, nil
 }
 
-// notUTF8 completes the warning about invalid UTF-8 in a script or a variable. Workspace requests can carry
-// only UTF-8.
+// notUTF8 is the shared ending of the warnings about invalid UTF-8 in a script or a variable. Workspace
+// requests can carry only UTF-8.
 const notUTF8 = "is not UTF-8 text, so the machine gets U+FFFD for each invalid byte; save the file as UTF-8"
 
 func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {

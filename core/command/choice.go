@@ -14,7 +14,7 @@ type choice struct {
 	allowed []string
 }
 
-// errChoice is the error for a word that is not allowed. misuse() adds the name of the flag.
+// errChoice is the error for an invalid ChoiceFlag value. misuse() adds the flag's name to the message.
 type errChoice string
 
 func (e errChoice) Error() string { return string(e) }

@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// App is one program.
+// App describes a command-line program: its commands, global flags and help.
 type App struct {
 	Name     string
 	Summary  string
@@ -36,8 +36,8 @@ type App struct {
 	// one command. Each example is a comment line that starts with "# ", followed by the lines to type.
 	Examples string
 
-	// Signals makes SIGINT and SIGTERM cancel the context of a command. It is false for a
-	// daemon that handles signals itself.
+	// Signals, if true, makes SIGINT and SIGTERM cancel the command's context. Daemons that handle signals
+	// themselves leave it false.
 	Signals bool
 	// Config, if set, returns values from the configuration by flag name. A value is used only if
 	// neither the command line nor the environment sets the flag.
@@ -48,7 +48,7 @@ type App struct {
 	External func() []*Command
 }
 
-// Topic is a page of help that does not describe a command.
+// Topic is a help page about a general subject, such as exit codes.
 type Topic struct{ Name, Summary, Text string }
 
 // Rest selects how a command uses the words after `--`.
@@ -71,9 +71,9 @@ type Command struct {
 	Min     int // the minimum number of arguments
 	Max     int // the maximum number of arguments, or -1 for no limit
 	Rest    Rest
-	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a
-	// machine name. If one of these flags is set, no argument is allowed before `--`. The field applies
-	// only to RestRequired.
+	// The Instead field lists flags that take the place of the arguments before `--`. For example, --all
+	// replaces a machine name. If one of these flags is set, no argument is allowed before `--`. The field
+	// applies only to RestRequired.
 	Instead []cli.Flag
 	Sub     []*Command
 	// Verbs are optional subcommands: unlike with Sub, the parent command can also run on its own. If the
@@ -85,8 +85,7 @@ type Command struct {
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the
 	// command's name.
 	Raw func(ctx context.Context, io IO, args []string) int
-	// NoConfig skips the configuration, for a command that must work even if the
-	// configuration is invalid.
+	// NoConfig disables loading the configuration, so that the command works even if the configuration is invalid.
 	NoConfig bool
 	// FailureExit, if not 0, replaces the exit code of all failures except usage errors
 	// and interrupts. ssh, for example, uses 255.
@@ -125,8 +124,7 @@ func OS() IO {
 	return IO{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv}
 }
 
-// Call is one invocation of a command. The embedded context reads the flags, with String, Bool, IsSet and
-// so on.
+// Call is one invocation of a command. Flag values are available through the embedded cli.Context.
 type Call struct {
 	*cli.Context
 	Stdin  io.Reader
@@ -143,13 +141,13 @@ type Call struct {
 	Usage string   // the usage line of the command
 
 	dir     string
-	config  map[string]bool // flags that the configuration set
+	config  map[string]bool // flags whose values came from the configuration
 	line    *invocation
 	app     string
 	atAbort *atomic.Pointer[func()]
 }
 
-// Without returns the words of this command line, but leaves out one flag.
+// Without returns the command line's words with the named flag removed.
 func (c *Call) Without(flag string) []string {
 	words := []string{c.app}
 	for _, cmd := range c.line.path {

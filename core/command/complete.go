@@ -24,7 +24,7 @@ import (
 //     offerable(), and is quoted before it enters the command line (see shells.go).
 
 const (
-	// completeWithin is the longest time that a person waits after the Tab key.
+	// completeWithin is the timeout for computing completions after the Tab key is pressed.
 	completeWithin = time.Second
 	// MaxCandidates limits the number of candidates for one word.
 	MaxCandidates = 1000
@@ -74,8 +74,8 @@ func (a *App) complete(ctx context.Context, with Completer, std IO, words []stri
 	std.Stdin, std.Stdout, std.Stderr = strings.NewReader(""), io.Discard, io.Discard
 	before, word := words[:len(words)-1], words[len(words)-1]
 	answer := make(chan completion, 1)
-	// A read from a dead file server cannot be canceled. In that case the goroutine runs until the process
-	// exits.
+	// Use a goroutine, because some reads, such as from a hung network file system, cannot be canceled. A stuck
+	// goroutine is abandoned.
 	go func() { answer <- a.candidates(ctx, with, std, before, word) }()
 	select {
 	case <-ctx.Done():
@@ -180,8 +180,8 @@ func (a *App) flagValues(ctx context.Context, with Completer, std IO, inv *invoc
 	return c
 }
 
-// choices returns a flag's allowed values. Unless the flag is a ChoiceFlag, they are extracted from a list in
-// the usage text, such as ": user or system".
+// choices returns a flag's allowed values. For flags other than ChoiceFlag, it parses them from the usage
+// text, such as ": user or system".
 func choices(f cli.Flag, usage string) []string {
 	if g, ok := f.(*cli.GenericFlag); ok {
 		if c, ok := g.Value.(*choice); ok {

@@ -21,8 +21,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// submitAtOnce limits how many orders fleet submits at the same time. With --wait, it can wait for
-// more orders than this.
+// submitAtOnce limits concurrent order submissions. It does not limit how many orders --wait can wait for.
 const submitAtOnce = 16
 
 func runOrderSubmit(ctx context.Context, e *env, c *command.Call) error {
@@ -60,7 +59,7 @@ func submitOrders(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	if err := p.SweepSubmitted(time.Now()); err != nil {
-		e.notef("cannot remove the commands of old orders: %v", err)
+		e.notef("cannot remove the saved commands of old orders: %v", err)
 	}
 	s.count = len(machines)
 	return sel.Each(ctx, c, machines, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) { return s.one(ctx, at, sel.Many()) }, nil)
@@ -113,7 +112,7 @@ func (s *submitter) find(ctx context.Context, _ *command.Call, word string) (fan
 	return m, nil
 }
 
-// one submits the order to one machine. With --wait, it waits until the order has ended.
+// one submits the order to a single machine and, with --wait, waits for the result.
 func (s *submitter) one(ctx context.Context, at *fanout.One, many bool) (fanout.Outcome, error) {
 	select {
 	case s.slots <- struct{}{}:
@@ -172,8 +171,8 @@ func (s *submitter) submit(ctx context.Context, at *fanout.One) (wire.OrderRecor
 		return none, err
 	}
 	got, err := s.client.SubmitOrder(ctx, sealed)
-	// Record the order's command even if the response was lost, because the plane may have accepted the order.
-	// Do not record it if the plane refused, because an existing order may have the same ID.
+	// Save the command locally even if the response was lost, because the plane may have accepted the order. Do
+	// not save it after a rejection: the ID may belong to an existing order with a different command.
 	lost := err != nil && fault.Of(err).Exit == fault.Unreachable
 	if err == nil || lost && s.plane.Submitted(o.Machine, o.ID) == nil {
 		if err := s.plane.KeepSubmitted(o.Machine, operator.Submitted{ID: o.ID, Argv: o.Argv}); err != nil {
@@ -186,8 +185,8 @@ func (s *submitter) submit(ctx context.Context, at *fanout.One) (wire.OrderRecor
 	return got, err
 }
 
-// address returns a machine's order address. If this computer does not know the address, and if the machine
-// has a link, the address is fetched over SSH.
+// address returns the address needed to send orders to a machine. If none is stored locally, it is fetched
+// over SSH, provided that the machine is linked.
 func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address, error) {
 	known, err := s.plane.Address(at.ID)
 	if err != nil {
@@ -222,7 +221,7 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		WithHint("run agentd id --audience on the machine, and then run this on your computer: fleet host audience %s VALUE", name)
 }
 
-// recordAddress records a machine's order address after a three-way match.
+// recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).
 func (e *env) recordAddress(plane, machine string, id wire.Identity) {
 	p, err := e.dirs.OpenPlane(plane)
 	if err != nil {

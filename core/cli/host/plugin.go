@@ -86,7 +86,7 @@ func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
 	return err
 }
 
-// pluginPath returns the plugin's file. The command's argument can be a path or a plugin name.
+// pluginPath resolves the command's argument, a path or a plugin name, to the plugin's executable.
 func pluginPath(e *env) (path string, found *catalog.Found, err error) {
 	what := e.call.Arg(0)
 	if strings.ContainsRune(what, filepath.Separator) {

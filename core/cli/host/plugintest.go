@@ -44,7 +44,7 @@ func runPluginTest(ctx context.Context, e *env, c *command.Call) error {
 	return e.printTest(doc)
 }
 
-// testHere tests a plugin on this computer and changes nothing.
+// testHere runs the read-only conformance checks for a plugin on this computer.
 func (e *env) testHere(ctx context.Context, path string) (catalog.TestDoc, error) {
 	facts, err := localhost.Gather()
 	if err != nil {
@@ -101,7 +101,7 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (ca
 func jumpHosts() (catalog.Hops, error) {
 	h, err := hops.New(2)
 	if err != nil {
-		return nil, err // an explicit nil, because a nil pointer in an interface is not equal to nil
+		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}
 	return h, nil
 }

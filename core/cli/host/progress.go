@@ -141,7 +141,7 @@ func (p *progress) clear() {
 	p.pending, p.shown, p.bar, p.text = nil, nil, nil, nil
 }
 
-// ask returns the function that removes the progress line and asks the person about a host key.
+// ask returns a callback that erases the progress line and then prompts the person to confirm a host key.
 func (p *progress) ask(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	question := askHostKey(c)
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {

@@ -18,7 +18,7 @@ import (
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {
 	socket string   // path of the socket on which this process listens
-	own    []string // the result of ours() for this process
+	own    []string // this process's output-related settings; see ours()
 	planes planeclient.Connections
 }
 

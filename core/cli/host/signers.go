@@ -129,8 +129,7 @@ func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {
 	return onAgentd(ctx, e, c, cli.SignersSpec, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
 }
 
-// changed returns a "read" callback for onAgentd. The callback ignores the output, and reports the given
-// words as the outcome.
+// changed returns a callback for onAgentd that ignores agentd's output and reports `words` as the result.
 func changed(words string) func([]byte) (fanout.Outcome, error) {
 	return func([]byte) (fanout.Outcome, error) { return fanout.Outcome{Words: words}, nil }
 }

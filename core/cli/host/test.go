@@ -50,7 +50,7 @@ func runTest(ctx context.Context, e *env, c *command.Call) error {
 	return err
 }
 
-// runProbes runs the probe plugins of this computer on a host.
+// runProbes runs the locally installed probe plugins on a remote host.
 func (e *env) runProbes(ctx context.Context, h *ssh.Remote) (map[string][]sdk.Finding, error) {
 	names, err := e.catalog.Named(sdk.KindProbe)
 	if err != nil {

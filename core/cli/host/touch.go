@@ -22,8 +22,8 @@ type touching struct {
 	plane *operator.Plane
 }
 
-// Admit admits an installation. If the plane demands a security key, Admit asks the person to touch the key
-// and retries.
+// Admit asks the plane to admit a machine. If the plane demands a security key, Admit asks the person to touch
+// the key and retries.
 func (t touching) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	a, err := t.Client.Admit(ctx, r)
 	if !wantsTouch(err) {
@@ -40,8 +40,8 @@ func wantsTouch(err error) bool {
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired
 }
 
-// securityKey returns the login key if it is a security key in the ssh-agent. Otherwise, exactly one
-// security key must be loaded. done() closes the connection to the ssh-agent.
+// securityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the
+// ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
 func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err error) {
 	held, done, err := e.heldKeys()
 	var keys []ssh.Signer
@@ -72,7 +72,7 @@ func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err e
 	return nil, nil, f
 }
 
-// touch signs the subject with a security key.
+// touch asks the person to touch a security key, and returns the key's signature for `subject`.
 func (e *env) touch(ctx context.Context, p *operator.Plane, client *planeclient.Client, subject string) (*wire.Touch, error) {
 	key, done, err := e.securityKey(p)
 	if err != nil {

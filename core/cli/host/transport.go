@@ -17,7 +17,7 @@ func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) 
 	}
 	t, err := e.catalog.LaunchTransport(ctx, name, th)
 	if err != nil {
-		return nil, err // an explicit nil, because a nil pointer in an interface is not equal to nil
+		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}
 	return t, nil
 }

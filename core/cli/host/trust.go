@@ -74,7 +74,7 @@ func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 	return e.pins.Remove(ctx, place)
 }
 
-// placeOf returns the hostkey.Place under which the pin of a destination is stored.
+// placeOf returns the lookup key for a destination's pinned host key.
 func (e *env) placeOf(ctx context.Context, h operator.Host) (hostkey.Place, error) {
 	way, err := e.resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
@@ -89,8 +89,8 @@ func (e *env) trustHost(ctx context.Context, h operator.Host, by ssh.Confirmatio
 	if e.call.Interactive() && !e.call.WantsJSON() {
 		connector.Ask = askHostKey(e.call)
 	}
-	// The target's pins are ignored here, because the person is asked about the key that the
-	// target presents now. The keys of jump hosts must still match their pins.
+	// Ignore any existing pin for the target, because the person is about to confirm its current key. Jump hosts
+	// must still match their pins.
 	place, err := e.placeOf(ctx, h)
 	if err != nil {
 		return err

@@ -13,8 +13,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// runUninstall treats the argument as a HOST only if the command line rules out a MACHINE. Otherwise a
-// mistyped machine name could be used as an SSH destination.
+// runUninstall implements `fleet uninstall`. It treats the argument as an SSH destination only if it contains
+// @ or :, or if a host-only flag is given. A mistyped machine name therefore never makes fleet connect to an
+// unrelated host.
 func runUninstall(ctx context.Context, e *env, c *command.Call) error {
 	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
 		return uninstallHost(ctx, e, c)

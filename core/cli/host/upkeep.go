@@ -19,8 +19,8 @@ import (
 // The shared server runs automatic updates in the background, so they never delay a command or affect its
 // output or exit code. A private server runs no updates, because it exits with its command.
 const (
-	// upkeepAfter is the delay after a new connection, so that an update does not slow down the
-	// first command.
+	// upkeepAfter is how long an automatic update waits after a connection opens, so that it does not slow down
+	// the first command.
 	upkeepAfter = 2 * time.Second
 	// upkeepEvery is how often the server checks whether a machine with a deferred update has become idle.
 	upkeepEvery = 10 * time.Second
@@ -104,7 +104,7 @@ func codeOf(err error) string {
 	return fault.Of(err).Code
 }
 
-// open returns the environment and the link for an update.
+// open returns the install environment and the SSH link needed to update m.
 func (u *upkeep) open(m server.Upkept, dirs []string) (*install.Env, operator.Link, error) {
 	p, err := u.dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
@@ -145,8 +145,8 @@ func available(ctx context.Context, in *install.Env, m server.Upkept) (*artifact
 	return a, err
 }
 
-// once makes one attempt to update the machine. The attempt fails while sessions run. The
-// connection stays open until the attempt ends.
+// once makes one attempt to update the machine. It fails if sessions are running. The SSH connection is kept
+// open during the attempt.
 func (u *upkeep) once(ctx context.Context, in *install.Env, m server.Upkept, link operator.Link) (*wire.Install, error) {
 	select {
 	case u.slots <- struct{}{}:
