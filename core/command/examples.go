@@ -25,7 +25,7 @@ func (a *App) examplesOf(path []*Command) (examples []string) {
 	return examples
 }
 
-// walk calls visit() with the path of every command that the help lists.
+// walk calls visit() for every command that is not hidden. "path" holds the parent groups, then the command.
 func walk(table, above []*Command, visit func(path []*Command)) {
 	for _, c := range table {
 		if !c.Hidden {
@@ -65,8 +65,8 @@ func (a *App) CheckExamples(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// callsIn finds the places where an example runs the program, and returns the arguments for each. It looks at
-// the start of each line and after each pipe.
+// callsIn returns the arguments of each invocation of this program in an example. An invocation can start at
+// the beginning of a line or after a pipe.
 func (a *App) callsIn(example string) (calls [][]string) {
 	for line := range strings.SplitSeq(strings.ReplaceAll(example, "\\\n", ""), "\n") {
 		words, _ := splitLine(line)

@@ -31,7 +31,7 @@ func (inv *invocation) parseFlags(ctx context.Context) (*cli.Context, error) {
 			return nil, errors.New(misuse(err, inv.flags))
 		}
 		names := namesOf(f)
-		for _, alias := range names[1:] { // inv.normal uses only primary names, so the aliases must share the value
+		for _, alias := range names[1:] { // parsing sets only the primary name, so the aliases share its value
 			set.Lookup(alias).Value = set.Lookup(names[0]).Value
 		}
 	}
@@ -73,8 +73,8 @@ func (c *Call) IsSet(name string) bool {
 	return f != nil && slices.ContainsFunc(c.LocalFlagNames(), func(given string) bool { return slices.Contains(namesOf(f), given) })
 }
 
-// namesOf returns the name and the aliases of a flag. For the usual types it avoids Flag.Names, which
-// runs a regular expression for each name at each call.
+// namesOf returns the name and the aliases of a flag. For common flag types it reads the fields directly,
+// because Flag.Names is slow: it runs a regular expression on every name.
 func namesOf(f cli.Flag) []string {
 	switch f := f.(type) {
 	case *cli.BoolFlag:

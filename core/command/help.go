@@ -65,7 +65,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 		WithHint("%s", joined(near, commandLine(a.Name, "help", inv.path)+" lists the commands"))
 }
 
-// commandLine joins the program, an optional word, and the names of commands.
+// commandLine builds a command line such as "fleet help person key". "word" ("help" here) may be empty.
 func commandLine(program, word string, path []*Command) string {
 	if word != "" {
 		program += " " + word
@@ -172,7 +172,7 @@ func Wrap(text, indent string) string {
 	return b.String()
 }
 
-// paragraphs wraps each paragraph. A paragraph with an indented line stays as it is.
+// paragraphs word-wraps the text, except for paragraphs that contain an indented line.
 func paragraphs(text string) string {
 	parts := strings.Split(strings.Trim(text, "\n"), "\n\n")
 	for i, p := range parts {
@@ -183,7 +183,7 @@ func paragraphs(text string) string {
 	return strings.Join(parts, "\n\n")
 }
 
-// listed prints a name, and its description in a second column.
+// listed prints one row of a two-column list: a name and its description.
 func listed(w io.Writer, name string, column int, text string) {
 	indent := strings.Repeat(" ", 2+column+1)
 	if utf8.RuneCountInString(name) > column {
@@ -224,7 +224,7 @@ func listCommands(w io.Writer, table []*Command) {
 	}
 }
 
-// shownFlags returns the flags that help lists.
+// shownFlags returns the flags that appear in the help.
 func shownFlags(flags []cli.Flag) (shown []cli.Flag) {
 	for _, f := range flags {
 		if v, ok := f.(cli.VisibleFlag); !ok || v.IsVisible() {

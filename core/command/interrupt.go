@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/interrupt"
 )
 
-// runInterruptible runs a command with a context that is canceled on SIGINT or SIGTERM. Because a canceled
-// command can still block, the process exits on a second signal or if its output stalls. It does not exit if
-// the signals are relayed from another process.
+// runInterruptible runs a command with a context that is canceled on SIGINT or SIGTERM. A canceled command can
+// still block, so a second signal or stalled output forces the process to exit. This forced exit is disabled
+// when the signals are relayed from another process.
 func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -39,7 +39,7 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 		}
 	})
 	finish := sync.OnceFunc(func() { close(done); wg.Wait() })
-	defer finish() // also runs after a panic, from which fleet-host recovers
+	defer finish() // deferred, because fleet-host keeps running after a command panics
 	exit := a.run(ctx, args, std)
 	finish()
 	if own && exit == fault.Interrupted {

@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// misuse rewrites an error from urfave/cli, so that flags are spelled as people type them, such as --name.
+// misuse rewrites a usage error from urfave/cli so that it shows flags with their usual dashes, as in --name.
 func misuse(err error, flags []cli.Flag) string {
 	// The expressions are compiled here and not at program start, because only usage
 	// errors need them.
@@ -30,7 +30,7 @@ func misuse(err error, flags []cli.Flag) string {
 	return text
 }
 
-// dashed returns the name of a flag as people type it.
+// dashed prefixes a flag name with "-" or "--".
 func dashed(name string) string {
 	if len(name) == 1 {
 		return "-" + name
@@ -38,8 +38,8 @@ func dashed(name string) string {
 	return "--" + name
 }
 
-// unfit returns the message for an invalid value: the name of the flag, variable or key, and the
-// reason.
+// unfit formats the error message for an invalid value. "shown" names the flag, environment variable or
+// configuration key that supplied the value.
 func unfit(shown, why string) string {
 	if strings.HasPrefix(why, choosing) {
 		return shown + " " + why
@@ -78,7 +78,7 @@ func countWords(args []string, c *Command) string {
 	case n < c.Min:
 		return fmt.Sprintf("too few arguments: %d given, %d required", n, c.Min)
 	default:
-		password := regexp.MustCompile(`(://[^:/@]*:).*@`) // in a URL
+		password := regexp.MustCompile(`(://[^:/@]*:).*@`) // matches the password in a URL
 		return fmt.Sprintf("unexpected argument %q", password.ReplaceAllString(args[c.Max], "${1}xxxxx@"))
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// meant returns a hint such as "did you mean ls?" with the names that are similar to the word. If
-// there are none, it returns "".
+// meant suggests corrections for a mistyped word, as in "did you mean ls?". It returns "" if no name is
+// similar.
 func meant(word string, names []string, show func(name string) string) string {
 	near := nearest(word, names)
 	for i, n := range near {
@@ -70,7 +70,7 @@ func distance(a, b string) int {
 	return one[len(b)]
 }
 
-// shownNames returns the names of the commands that help lists.
+// shownNames returns the names of the commands that appear in the help.
 func shownNames(table []*Command) (names []string) {
 	for _, c := range table {
 		if !c.Hidden {
@@ -80,7 +80,7 @@ func shownNames(table []*Command) (names []string) {
 	return names
 }
 
-// flagNames returns the long names of the flags that help lists.
+// flagNames returns the long names of the flags that appear in the help.
 func flagNames(flags []cli.Flag) (names []string) {
 	for _, f := range shownFlags(flags) {
 		for _, n := range f.Names() {

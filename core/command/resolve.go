@@ -12,18 +12,18 @@ import (
 
 // invocation is a parsed command line.
 type invocation struct {
-	path    []*Command // the groups and the command
+	path    []*Command // the parent groups, then the command itself
 	leaf    *Command   // the last element of path
 	flags   []cli.Flag // the flags that the command accepts
 	normal  []string   // the given flags as --name=value or --name, in order
 	args    []string
-	rest    []string // the command to run, with RestRequired or RestFollows
+	rest    []string // the remote command and its arguments (see RestRequired and RestFollows)
 	raw     []string // the unparsed arguments for Command.Raw or an external command
 	json    bool     // print errors as JSON documents
 	help    bool
 	topic   string
 	missing bool   // the command line names a command that does not exist
-	unknown string // the name of the command that does not exist; it can be empty
+	unknown string // the unknown name if "missing" is set; may be the empty string
 
 	lacksValue cli.Flag // set if the line ends with a flag that still needs its value
 }
@@ -148,8 +148,8 @@ func (inv *invocation) most() int {
 	return inv.leaf.Max
 }
 
-// earlyFlag returns the error for a flag that belongs to a command but was typed before the name of that
-// command. It returns nil if args[0] is not such a flag. "table" lists the commands that can follow.
+// earlyFlag returns a usage error if args[0] is a command's flag that was typed before the command's name.
+// Otherwise it returns nil. "table" lists the commands that are valid at this position.
 func (a *App) earlyFlag(line, args []string, table []*Command) error {
 	for n := 1; n <= 2 && n < len(args); n++ { // n is the number of words: the flag alone, or the flag and its value
 		flags, end := a.Flags, n
@@ -192,8 +192,8 @@ func Quote(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// verb checks whether the first argument names one of the command's verbs. If so, that verb replaces the
-// command and also receives any preceding flags. The result is args with the verb removed.
+// verb checks whether the first argument names a subcommand (a verb). If so, it switches inv to that
+// subcommand and returns args without the name. Flags before the name then apply to the subcommand.
 func (a *App) verb(inv *invocation, args []string) []string {
 	trial := &invocation{flags: inv.flags}
 	for i := 0; i < len(args); {

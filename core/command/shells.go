@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// The scripts are the same for every program. PROGRAM stands for the program's name.
+// All programs share these completion scripts. The placeholder PROGRAM is replaced with the program's name.
 var (
 	//go:embed shells/bash.sh
 	bashScript string
@@ -39,7 +39,7 @@ func CompletionCommand(group string) *Command {
 // program. The command has two forms:
 //
 //	__complete words WORD…     the words after the program's name up to the cursor, without quotes
-//	__complete bash LINE TAIL  the line up to the cursor, and the end of it that bash replaces
+//	__complete bash LINE TAIL  the line up to the cursor, and the suffix that bash will replace
 //
 // The first line of the output is "files" if the shell should complete local files, and otherwise
 // "words". Each further line is a candidate. In the first form, a tab and a description follow the

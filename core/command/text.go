@@ -32,7 +32,7 @@ import (
 // Text is a stream of human-readable output: the standard output or standard error of a command.
 type Text struct {
 	w      io.Writer
-	failed atomic.Pointer[error] // the first error of Printf, Println or Columns
+	failed atomic.Pointer[error] // the first write error in Printf, Println or Columns
 }
 
 // NewText returns a Text that writes to w.
@@ -120,7 +120,7 @@ func Sprintf(format string, args ...any) string {
 	return fmt.Sprintf(format, safe...)
 }
 
-// argument is an argument of Sprintf that can contain control characters.
+// argument wraps a Sprintf argument so that its control characters are escaped.
 type argument struct{ v any }
 
 // Format implements fmt.Formatter.
@@ -131,8 +131,8 @@ func (a argument) Format(f fmt.State, verb rune) {
 	io.WriteString(f, printable.Line(fmt.Sprintf(fmt.FormatString(f, verb), a.v)))
 }
 
-// Paragraph is an argument of Printf that can have several lines. Each line after the first starts with
-// Indent, so that it cannot look like one of fleet's own messages.
+// Paragraph is a multi-line argument for Printf. Continuation lines are prefixed with Indent, so that they
+// cannot be mistaken for fleet's own messages.
 type Paragraph struct{ Text, Indent string }
 
 func (p Paragraph) clean() string {

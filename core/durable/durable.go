@@ -52,7 +52,7 @@ func CreateFile(path string, data []byte, mode fs.FileMode) error {
 	})
 }
 
-// write tries up to three times, because another process's Sweep can remove the temporary file.
+// write calls writeOnce up to three times, because a Sweep in another process can delete the temporary file.
 func write(path string, data []byte, mode fs.FileMode, put func(tmp string) error) error {
 	for try := 1; ; try++ {
 		retry, err := writeOnce(path, data, mode, put)
@@ -173,8 +173,8 @@ func SweepFile(path string) error {
 // ErrNotPrivate means that other accounts can access a file that should be private.
 var ErrNotPrivate = errors.New("other accounts can access it")
 
-// trusted reports whether only the account uid, or root, could have written the file. Root also trusts the
-// owner of the directory, who could replace the file anyway.
+// trusted reports whether the file's owner is uid or root. If uid is root, the directory's owner is accepted
+// too, because that account could replace the file anyway.
 func trusted(path string, st fs.FileInfo, uid int) bool {
 	owner := ownerOf(st)
 	if owner == uid || owner == 0 {
@@ -206,10 +206,10 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 	return readPrivate(f, max, 0)
 }
 
-// ReadSecret is like ReadPrivate, for a file that a person has named. It also accepts a secret that is
-// mounted into a container: the path can be a symbolic link, and a root-owned file can be group-readable.
+// ReadSecret is like ReadPrivate, but for a user-supplied path. It also accepts a secret that is mounted into
+// a container: the path can be a symbolic link, and a root-owned file can be group-readable.
 func ReadSecret(path string, max int64) ([]byte, error) {
-	// Another account must not be able to point the name at a different secret.
+	// Refuse a path that another account owns: that account could redirect it to a different secret.
 	if st, err := os.Lstat(path); err == nil && ownerOf(st) != 0 && ownerOf(st) != os.Geteuid() {
 		return ReadPrivate(path, max)
 	}

@@ -8,7 +8,7 @@ var special = [...]struct {
 	bit  uint32
 }{{fs.ModeSetuid, 0o4000}, {fs.ModeSetgid, 0o2000}, {fs.ModeSticky, 0o1000}}
 
-// Permissions returns the twelve bits that chmod(2) uses for a mode.
+// Permissions converts an fs.FileMode to the twelve permission bits of chmod(2).
 func Permissions(m fs.FileMode) uint32 {
 	p := uint32(m.Perm())
 	for _, s := range special {

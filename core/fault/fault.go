@@ -58,8 +58,8 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 }
 
 // SuggestedBy turns text that fleet did not write into a hint that names its author, such as "the plane
-// suggests: …". People run the commands in hints, so they must see that a command comes from another
-// computer. The result is a single line. It is "" if text is empty.
+// suggests: …". People tend to run suggested commands, so they need to know when another computer made the
+// suggestion. The result is a single line. It is "" if text is empty.
 func SuggestedBy(who, text string) string {
 	text = strings.Join(strings.Fields(text), " ")
 	if text == "" {
@@ -68,7 +68,7 @@ func SuggestedBy(who, text string) string {
 	return who + " suggests: " + text
 }
 
-// Usagef returns an error about the arguments of a command.
+// Usagef returns a usage error, for invalid flags or arguments.
 func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, format, args...) }
 
 // ErrSignal is a context's cancellation cause when this process has received a signal. The process is about

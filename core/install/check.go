@@ -22,7 +22,7 @@ import (
 type Agent interface {
 	Identity(ctx context.Context) (wire.Identity, error)
 	Status(ctx context.Context) (wire.AgentStatus, error)
-	// Probe runs the probes, and returns the status afterwards.
+	// Probe makes agentd run its readiness probes now, and returns the updated status.
 	Probe(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error
 	// Update makes agentd restart as the version with the given content hash. That version becomes current
@@ -38,8 +38,7 @@ type OpenAgent func(ctx context.Context, c *ssh.Conn, d place.Dirs) (Agent, erro
 // checkTimeout limits the wait for the first check.
 const checkTimeout = 45 * time.Second
 
-// lostAfter is how long agentd must report that it has no working credential before the
-// installer returns an error.
+// lostAfter is a grace period. If agentd still has no working credential after this time, the install fails.
 const lostAfter = 3 * time.Second
 
 // firstCheck waits until the plane has confirmed agentd's machine record.
@@ -89,8 +88,8 @@ func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	return note
 }
 
-// missesCredential reports whether agentd lacks a working credential although a credential file exists. A
-// person may have repaired the file after agentd read it.
+// missesCredential reports whether a credential file exists but agentd has no working credential loaded. This
+// can happen if the file was repaired after agentd read it.
 func (r *run) missesCredential(ctx context.Context) bool {
 	if !r.found.credential || !r.secret.Empty() {
 		return false
@@ -99,7 +98,7 @@ func (r *run) missesCredential(ctx context.Context) bool {
 	return err == nil && (st.Credential == wire.CredentialMissing || st.Credential == wire.CredentialBehind)
 }
 
-// awaitCheck waits for a check that the plane answered after the given time.
+// awaitCheck waits until agentd reports a successful check that is no older than "after".
 func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -124,8 +123,7 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 			return id, r.credentialLost()
 		case id.Credential == wire.CredentialRevoked:
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit it again, run: %s", r.installCommand())
-		// Only a machine record that was confirmed after the given time proves a new check
-		// (R5).
+		// An older confirmation may predate this install, so it does not prove that checks work now (R5).
 		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
 			return id, nil
 		default:
@@ -168,7 +166,8 @@ func (r *run) askAgent(ctx context.Context) (id wire.Identity, why string, err e
 	return id, why, nil
 }
 
-// match completes the three-way match (R5). If it succeeds, match stores the link.
+// match verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
+// the plane's machine record must all belong to the same machine (R5).
 func (r *run) match(ctx context.Context) (bool, string, error) {
 	a, err := r.Open(ctx, r.conn, r.dirs)
 	if err != nil {
@@ -205,14 +204,14 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	return false, detail, r.Links.SaveLink(ctx, l)
 }
 
-// learnAddress stores the machine's order address on this computer.
+// learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
 func (r *run) learnAddress(id wire.Identity) error {
 	_, err := r.Links.LearnAddress(id.Row.Machine, order.AddressOf(id), id.Version)
 	return err
 }
 
-// notApplied returns a note if the machine record does not have the requested name and labels. An install
-// sets the name and the labels only when it admits the machine. After that, only people change them.
+// notApplied returns a note if the requested name or labels were ignored. An install applies them only to a
+// newly admitted machine. Later changes need `fleet rename` or `fleet label`.
 func (o Options) notApplied(row wire.Machine) string {
 	var notes, labels []string
 	if o.Name != "" && o.Name != row.Name {
@@ -229,8 +228,8 @@ func (o Options) notApplied(row wire.Machine) string {
 	return strings.Join(notes, "; ")
 }
 
-// status connects to agentd and requests its status. Then it calls deed() with the same connection,
-// unless deed is nil.
+// status connects to agentd and returns its status. The optional callback "deed" runs afterwards, on the same
+// connection.
 func (r *run) status(ctx context.Context, deed func(Agent) error) (wire.AgentStatus, error) {
 	a, err := r.Open(ctx, r.conn, r.dirs)
 	if err != nil {

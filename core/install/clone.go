@@ -23,9 +23,9 @@ func (r *run) formerLink() (l operator.Link, same bool, err error) {
 	return l, l.Host == r.o.Host && slices.Equal(l.SSHArgs, r.o.SSH.Args()), err
 }
 
-// refuseClone returns an error if the host seems to be a copy of the admitted machine. The plane needs
-// several checks to notice a copy. Until then, refuseClone suspects a copy if a machine that is already
-// running shows up with a new SSH destination, a new OS machine ID and a new name.
+// refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several
+// checks to detect a clone, so refuseClone also uses a heuristic: the machine is already running, but its SSH
+// destination, OS machine ID and name have all changed.
 func (r *run) refuseClone(ctx context.Context) error {
 	l, same, err := r.formerLink()
 	if same || err != nil {

@@ -28,7 +28,7 @@ func (r *run) existing(ctx context.Context) error {
 	err := r.step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if r.borrowed {
 			r.config, r.doc.HostKey, r.doc.Matched.Account = r.conn.Config, keyDoc(r.conn.SeenKey()), true
-		} else if err := r.dial(ctx, nil); err != nil { // nil: these commands have no --fingerprint flag to confirm new keys
+		} else if err := r.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err
 		}
 		if !r.conn.Pinned {
@@ -82,7 +82,7 @@ func (r *run) find(ctx context.Context) error {
 	return r.claim(ctx)
 }
 
-// useHost sets r.remote for r.scope and r.dirs.
+// useHost initializes r.remote, which runs commands on the host, from r.scope and r.dirs.
 func (r *run) useHost(host ssh.Runner) {
 	r.remote = ssh.NewRemote(host, r.facts)
 	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), r.dirs.Data
@@ -106,7 +106,7 @@ func (r *run) lockAndRead(ctx context.Context, host ssh.Runner) (err error) {
 	return r.readInstallation(ctx)
 }
 
-// installCommand returns the command that installs the agent at the same SSH destination.
+// installCommand returns the `fleet install` command line for this host, for use in hints.
 func (r *run) installCommand() string { return r.hostCommand("install") }
 
 func (r *run) uninstallCommand(scope string) string {
@@ -139,8 +139,8 @@ func (r *run) requireMatch(ctx context.Context, machine string) error {
 	})
 }
 
-// refused reports whether the error means a wrong machine, a deleted machine, or an agent that a person has
-// stopped.
+// refused reports whether err says that this is the wrong machine, that the machine was deleted, or that its
+// agent was stopped on purpose.
 func refused(err error) bool {
 	switch fault.Of(err).Code {
 	case "account_mismatch", "row_mismatch", "stopped", wire.CodeRevoked:
@@ -173,8 +173,9 @@ func newDoc(l operator.Link) (*wire.Install, sshconfig.Flags, error) {
 	return &wire.Install{Schema: wire.SchemaInstall, Host: l.Host, Steps: []wire.Step{}}, f, err
 }
 
-// Link performs the three-way match, and then stores the machine's SSH destination. If the agent is stopped,
-// Link checks the credential file instead, because `fleet start` cannot start the agent without a link.
+// Link verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is
+// stopped, Link checks the credential file instead, because `fleet start` cannot start the agent without a
+// link.
 func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig.Flags) (operator.Link, error) {
 	doc := &wire.Install{}
 	row, err := e.Plane.Machine(ctx, machine)
@@ -204,8 +205,8 @@ func (r *run) newLink(row wire.Machine, version string) operator.Link {
 		Last: "ok", At: wire.TimeTextOf(time.Now())}
 }
 
-// linkStopped links a stopped machine that has no link, because `fleet start` needs one. The plane has
-// already identified the machine by this host's installation ID.
+// linkStopped creates the missing link for a stopped machine, so that `fleet start` can reach it. This is safe
+// because the plane has already identified the machine by its installation ID.
 func (r *run) linkStopped(ctx context.Context) error {
 	if l, _, err := r.formerLink(); l.Host != "" || err != nil {
 		return err

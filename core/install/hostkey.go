@@ -43,7 +43,7 @@ func (r *run) hostKey(ctx context.Context) (bool, string, error) {
 	return false, "confirmed by " + by, nil
 }
 
-// keyDoc describes a host key and the evidence for it, for --json output.
+// keyDoc converts a host key and its supporting evidence, such as a known_hosts match, for --json output.
 func keyDoc(m hostkey.SeenKey) *wire.HostKey {
 	k := hostkey.Plain(m.Key)
 	d := &wire.HostKey{Type: k.Type(), Fingerprint: gossh.FingerprintSHA256(k), Evidence: []wire.KeyEvidence{}}

@@ -58,9 +58,9 @@ type Plane interface {
 	Delete(ctx context.Context, id string) (wire.DeleteAnswer, error)
 }
 
-// EnrollingPlane is a Plane for a person who is not logged in. Admit waits until a logged-in person
-// approves the machine. Introduce sets the facts about the machine that the approving person sees.
-// Call Introduce before Admit.
+// EnrollingPlane is the Plane used when the person who installs is not logged in. Its Admit method blocks
+// until someone who is logged in approves the machine. Call Introduce first, to set the machine details that
+// the approver will see.
 type EnrollingPlane interface {
 	Plane
 	Introduce(r wire.EnrollReport)
@@ -75,8 +75,7 @@ type Env struct {
 	Links    *operator.Plane
 	PlaneURL string
 	RootsPEM string
-	// PersonKey is the public key with which the person logged in, in the format of
-	// authorized_keys, or "".
+	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string
 
 	ssh.Connector
@@ -92,8 +91,7 @@ type Env struct {
 	// Open connects to agentd on a machine.
 	Open OpenAgent
 
-	// AcceptLostWork makes Uninstall remove a machine with workspaces or running
-	// sessions.
+	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
 
 	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
@@ -120,9 +118,8 @@ type Options struct {
 	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
 	// admitted.
 	CallerRenames bool
-	// StatementSigners are the public keys whose signed statements the machine accepts. They replace
-	// the machine's current keys. If StatementSigners is empty, newSigners decides which keys the
-	// machine accepts.
+	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
+	// machine's current signers. If it is empty, newSigners chooses the default.
 	StatementSigners []byte
 	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
 	// current setting.
@@ -138,7 +135,7 @@ type run struct {
 	*Env
 	orphan  bool // the service exists but the installation is gone, so the machine ID is unknown
 	removes bool // the run is an uninstall
-	reads   bool // the run changes nothing, so it takes no lock
+	reads   bool // the run is read-only, so it takes no lock
 
 	o        Options
 	doc      *wire.Install
@@ -150,8 +147,8 @@ type run struct {
 	facts    *ssh.Facts
 	remote   *ssh.Remote
 
-	lockOwner  int    // for Local: the process that holds the lock
-	ownSession string // for Local: the session in which this program runs, or ""
+	lockOwner  int    // Local only: the PID of the lock holder
+	ownSession string // Local only: the ID of the session that runs this program, or ""
 
 	dirs         place.Dirs
 	scope        string
@@ -165,7 +162,7 @@ type run struct {
 	leaves       string // the old plane's URL if --replace moves the machine; otherwise ""
 	delivered    bool   // the machine has stored the new credential
 	art          *artifact.Artifact
-	version      string // the version that agentd should run; stays at the old version if the update is deferred (R4)
+	version      string // the version that agentd should run; the old one if the update is deferred (R4)
 	automatic    bool   // the update was not requested by a person (R4)
 	agentDown    bool   // agentd does not answer
 	planeAnswers bool   // the plane answers agentd's checks
@@ -229,9 +226,8 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			if !errors.As(err, &f) {
 				err = fmt.Errorf("%s: %w", s.name, err)
 			}
-			// If the install has replaced a version that worked, return to that version. A
-			// refusal is an exception, because it does not mean that the new version is
-			// broken.
+			// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
+			// which does not indicate that the new version is broken.
 			if begun := s.name == "service" || s.name == "first-check"; r.former != "" && begun && fault.Of(err).Exit != fault.Refused {
 				err = r.rollBack(ctx, err)
 			}
@@ -305,8 +301,8 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 	return true, a.Machine + " (already admitted)", r.refuseClone(ctx)
 }
 
-// credentialLost returns the error for a machine that has lost a working credential. A person must decide what
-// to do.
+// credentialLost returns the error for an admitted machine whose credential is gone. The installer does not
+// repair this automatically.
 func (r *run) credentialLost() error {
 	return fault.New(fault.Refused, "credential_lost",
 		"%s is admitted as %s, but the machine no longer has its working credential", r.o.Host, r.admitted.Machine).

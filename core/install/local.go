@@ -24,15 +24,15 @@ import (
 type Local struct {
 	Dirs    place.Dirs
 	Session string // the ID of the session in which this program runs, or ""
-	// Launch, Report and Notef are like the fields of Env.
+	// Launch, Report and Notef have the same meaning as in Env.
 	Launch func(ctx context.Context, name string) (register.Manager, error)
 	Report func(wire.Step)
 	Notef  func(format string, args ...any)
 
-	removes bool // see run.removes
+	removes bool // the operation is an uninstall
 }
 
-// with() locks and reads the installation, and then calls do().
+// with() locks the installation, reads its state, and calls do().
 func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, error) {
 	e := &Env{Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}, Open: l.openAgent}
 	e.Notef = l.Notef
@@ -52,7 +52,7 @@ func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, er
 	return r.doc, err
 }
 
-// localHints replaces hints that suggest SSH-only commands. The keys are error codes.
+// localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
 	wire.CodeDeferred: "run this again later; an order with --alone waits until nothing else runs",
 	wire.CodeRevoked:  "to admit the machine again, run the bundle with sh",
@@ -134,7 +134,7 @@ func (r *run) copyArchive(ctx context.Context) error {
 	return nil
 }
 
-// CheckUninstall returns an error if Uninstall would refuse to run. It removes nothing.
+// CheckUninstall is a dry run: it returns an error if Uninstall would refuse to proceed.
 func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
 	l.removes = true
 	return l.with(ctx, func(r *run) error { return r.mayUninstall(ctx, acceptLostWork) })

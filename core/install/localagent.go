@@ -19,14 +19,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// openAgent is the OpenAgent for agentd on this machine.
+// openAgent connects to the local agentd. It implements OpenAgent.
 func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent, error) {
 	c := agentclient.New(runtimeDir(d.Runtime))
 	if err := c.Ready(ctx); err != nil {
 		return nil, err
 	}
 	if l.Session != "" {
-		// l.Session can name a session that has ended, or a session of another installation.
+		// Verify l.Session: the session may have ended, or may belong to another installation.
 		if s, err := c.Session(ctx, l.Session); err == nil && s.State == wire.SessionRunning {
 			return fromSession{AgentOf(c)}, nil
 		}
@@ -34,8 +34,8 @@ func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent,
 	return AgentOf(c), nil
 }
 
-// fromSession wraps an Agent for a program that runs in one of agentd's sessions. It leaves that
-// session out of the session count.
+// fromSession wraps an Agent when this program itself runs in an agentd session. It excludes the program's own
+// session from the number of running sessions.
 type fromSession struct{ Agent }
 
 func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
@@ -44,8 +44,9 @@ func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return st, err
 }
 
-// Update checks for other work itself, because agentd would defer the update for this program's own session.
-// A session that starts after the call of Status survives the update (R34).
+// Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which
+// would also count this program's own session. If a session starts just after the decision, it survives the
+// update (R34).
 func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {

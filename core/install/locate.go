@@ -15,10 +15,10 @@ import (
 // An account can have two installations on one host, one in each scope. Each is a separate machine, so an
 // operation on one must never touch the other.
 
-// installed is one installation of an account.
+// installed describes an agentd installation that was found on the host.
 type installed struct {
 	scope   string
-	machine string // the machine that the credential belongs to, or "" if there is no credential
+	machine string // the machine ID in the credential file, or "" if there is no credential
 }
 
 // machineIn is a shell command that prints the machine ID from credential files. The caller appends the file
@@ -72,8 +72,8 @@ func parseInstalled(out string) []installed {
 	return all
 }
 
-// choose picks one of the installations and returns its scope, as described for locate. An installation
-// without a credential can be picked only if its scope matches the link's scope.
+// choose picks the installation that matches the link, and returns its scope (see locate). An installation
+// without a credential has no machine ID, so it is matched by scope instead.
 func choose(all []installed, l operator.Link) (string, error) {
 	switch {
 	case len(all) == 0:

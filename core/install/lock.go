@@ -129,8 +129,8 @@ rm -f "$1/install.lock"`})
 	return func() {
 		if h, ok := s.(interface{ CloseWrite() error }); ok {
 			h.CloseWrite()
-			// The shell now removes the lock and ends. If it hangs, Close ends it, and the next install takes
-			// over the stale lock.
+			// The shell should now remove the lock and exit. If the shell hangs, close its session. The next
+			// install then takes over the stale lock.
 			time.AfterFunc(releaseIn, func() { s.Close() })
 			return
 		}
@@ -155,7 +155,7 @@ func locked(exit string) error {
 	return fmt.Errorf("cannot lock the data directory on the machine: exit status %s", exit)
 }
 
-// lockTimeout limits the wait for another install.
+// lockTimeout is how long to wait for another install to release the lock.
 const lockTimeout = 2 * time.Minute
 
 // waitForLock takes the lock, waiting up to lockTimeout for another install to finish. The following steps
@@ -168,7 +168,7 @@ func (r *run) waitForLock(ctx context.Context) (err error) {
 			err = r.lock(ctx)
 		}
 		if err != nil && r.removes && fault.Of(err).Code == wire.CodeDiskFull {
-			return nil // an uninstall frees space, and no other install can take the lock while the disk is full
+			return nil // continue without the lock: nobody can take it on a full disk, and an uninstall frees space
 		}
 		if err == nil || fault.Of(err).Code != "install_running" || time.Now().After(end) {
 			return err

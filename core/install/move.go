@@ -16,10 +16,10 @@ import (
 type admission struct {
 	machine string // "" if there is no credential
 	plane   string // the plane's URL
-	proven  bool   // the credential has worked, and the plane has not told agentd that the machine is deleted
+	proven  bool   // the credential has worked before and is not known to be revoked
 }
 
-// admissionScript prints the three fields of an admission, one on each line.
+// admissionScript prints the values for the admission struct, one per line.
 const admissionScript = `
 m=$(` + machineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
 u=$(sed -n 's/.*"url": *"\([^"]*\)".*/\1/p' "$1/plane.json" 2>/dev/null | head -n 1)
@@ -51,7 +51,7 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 		return nil
 	}
 	if _, err := r.Plane.Machine(ctx, was.machine); !unknownAtPlane(err) {
-		return err // err is nil if this plane knows the machine, so only the URL differs
+		return err // nil means that this is the same plane under a different URL
 	}
 	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", r.o.Host, was.machine, was.plane)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
@@ -68,13 +68,13 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 	return err
 }
 
-// withdrawTimeout limits the removal of a machine record after a failure.
+// withdrawTimeout is the time limit for deleting the machine record after a failed install.
 const withdrawTimeout = 15 * time.Second
 
-// withdraw deletes the machine record that a failed install created. It returns `cause`, sometimes with an
-// added hint. The record is kept if the machine has checked in or is still trying to, if the agent only needs
-// to be started, or if another install has taken over. It is also kept after an interrupt, so that the command
-// exits at once.
+// withdraw deletes the machine record that a failed install created, and returns the install's error
+// (`cause`), possibly with an added hint. It keeps a record that may still be needed: the machine has checked
+// in or is trying to, the agent only needs to be started, or another install has taken over. After an
+// interrupt it skips the cleanup, so that the command exits at once.
 func (r *run) withdraw(ctx context.Context, cause error) error {
 	f, id := fault.Of(cause), r.admitted.Machine
 	if r.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == "install_running" {

@@ -20,10 +20,10 @@ func hostOf(f *ssh.Facts) place.Host {
 type sites struct {
 	dirs   map[string]place.Dirs // by scope
 	others place.Survey          // other hosts' installations; set only if this host has no user-scope installation
-	rival  string                // see place.Survey.Rival
+	rival  string                // the name of another host that is using the same directory (see place.Survey.Rival)
 }
 
-// in() returns the directories of a scope. It refuses directories that another host is using.
+// in() returns the installation directories for a scope. It fails if another host is using them.
 func (s sites) in(scope string) (place.Dirs, error) {
 	if scope == place.User && s.rival != "" {
 		return s.dirs[scope], errRival(s.rival, s.dirs[scope].Data)
@@ -48,9 +48,9 @@ func survey(ctx context.Context, host ssh.Runner, home string, dirs ...string) (
 }
 
 // placesOf finds the account's installation directories without changing anything on the host. It recognizes
-// an installation even if the OS machine ID or XDG_DATA_HOME has changed since (see place.Survey.Own).
-// `linked` lists the data directories from stored links. `wanted` optionally names one of them to prefer if
-// there are several user-scope installations.
+// an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
+// place.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
+// directory to prefer among several user-scope installations.
 func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, linked ...string) (sites, error) {
 	s, host := sites{dirs: map[string]place.Dirs{}}, hostOf(f)
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
@@ -109,8 +109,8 @@ func (r *run) claim(ctx context.Context) error {
 	return err
 }
 
-// joinHome records that this host shares its home directory with other hosts. It returns a note to append to
-// the detail of the step.
+// joinHome records that this host shares its home directory with other hosts. It returns a note for the step's
+// progress line.
 func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
 	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
 		return "; the host has a new machine ID, and keeps the installation in " + r.dirs.Data, nil

@@ -24,7 +24,7 @@ type found struct {
 	latched    bool
 	current    string // content hash of the current version, or ""
 	previous   string // content hash of the previous version, or ""
-	held       string // content hash of the version that automatic updates must skip, if any; see also `unreadable`
+	held       string // content hash of a version that automatic updates must skip, `unreadable`, or ""
 }
 
 // unreadable is the value of found.held if place.HeldFile exists but does not contain a valid version.
@@ -38,7 +38,7 @@ const (
 	minFreeInodes = 100
 )
 
-// checkPlatform returns an error if an install on the host cannot work.
+// checkPlatform returns an error if the host does not meet the requirements for an install.
 func checkPlatform(f *ssh.Facts, scope string) error {
 	if err := f.Supported(); err != nil {
 		return err
@@ -139,8 +139,7 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 			return false, "", errors.Join(err, full)
 		}
 	}
-	// All checks that can refuse the install come before anything is created on the
-	// machine.
+	// Check all preconditions first, so that a refused install leaves nothing on the machine.
 	if r.record, err = r.readRecord(ctx); err != nil {
 		return false, "", err
 	}

@@ -9,8 +9,9 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// credentialAndProxy runs the "credential" step. It sets the proxy after the credential, because agentd tests
-// the proxy with the plane's URL and roots, which arrive with the credential.
+// credentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.
+// The order matters, because agentd tests the proxy by connecting to the plane, whose URL and trust roots
+// arrive with the credential.
 func (r *run) credentialAndProxy(ctx context.Context) (bool, string, error) {
 	skipped, note, err := r.credential(ctx)
 	if err != nil {

@@ -72,8 +72,8 @@ func (r *run) findOrphan(ctx context.Context, places sites) (found bool, err err
 	return false, nil
 }
 
-// settleRuntime corrects the computed runtime directory, which depends on the current login. The
-// recorded directory wins, because the agent and its sessions have their sockets there.
+// settleRuntime prefers the runtime directory in the service record to the one computed for this login. The
+// computed directory can vary between logins, but the running agent's sockets are in the recorded one.
 func (r *run) settleRuntime() {
 	switch manager := r.managerName(); {
 	case r.scope != place.User:

@@ -25,12 +25,12 @@ import (
 //     a file that has been replaced.
 const (
 	resumeBlock = 256 << 10
-	maxStalls   = 3                // limit on consecutive connections that upload no new block
+	maxStalls   = 3                // give up after this many connections in a row make no progress
 	redialFor   = 30 * time.Second // how long reconnect keeps trying
 	aliveWithin = 5 * time.Second
 )
 
-// sendResuming uploads the archive in f.
+// sendResuming uploads the archive f. If the connection is lost, it reconnects and resumes the upload.
 func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how string, err error) {
 	lock, _, lockErr := r.remote.ReadFile(ctx, path.Join(r.dirs.Data, "install.lock"), 0)
 	how, err = r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
@@ -109,8 +109,8 @@ func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
 	return res.Stdout, locked(strconv.Itoa(res.Exit))
 }
 
-// keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of
-// blocks that remain. $2 is the size of a block. The input has the hash of one block on each line.
+// keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of blocks that
+// remain. $2 is the size of a block. Standard input lists the expected block hashes, one per line.
 const keepScript = hashing + `
 umask 077
 cd "${1%/*}" || exit 1

@@ -30,8 +30,8 @@ func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, err
 		}
 		r.agentDown = true
 	}
-	// If agentd is still trying out the new version from an interrupted update, return to the current
-	// version.
+	// After an interrupted update, agentd may still be running the new version on trial. The rollback target
+	// is then the version marked "current", not "previous".
 	if st, err := r.status(ctx, nil); err == nil && st.Artifact != "" && st.Artifact != r.found.current && st.Artifact != r.found.previous {
 		doc.Artifact = &wire.InstallArtifact{SHA256: r.found.current}
 		if err := r.switchVersion(ctx, r.restartService); err != nil {
@@ -67,7 +67,7 @@ check_sums < .sums.$$; r=$?; rm -f .sums.$$
 			return false, "", fault.New(fault.Refused, "artifact_altered", "%w", res.Err())
 		}
 		r.former = r.found.current
-		if r.agentDown { // agentd is down and cannot try the version, so the version becomes current at once
+		if r.agentDown { // a trial run needs a running agentd, so switch versions directly
 			return false, id, setCurrent(ctx, r.remote, r.dirs.Data, id)
 		}
 		return false, id, nil
@@ -107,7 +107,7 @@ func (r *run) rollBack(ctx context.Context, why error) error {
 				return false, "", err
 			}
 		}
-		if st, err := r.status(ctx, nil); err != nil || st.Artifact != r.former { // skipped if the former version already runs again
+		if st, err := r.status(ctx, nil); err != nil || st.Artifact != r.former { // restart unless agentd is already back on the former version
 			if err := r.restartService(ctx); err != nil {
 				return false, "", err
 			}

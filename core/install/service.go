@@ -19,8 +19,8 @@ import (
 // useUserScope is the hint for a machine without a usable service manager.
 const useUserScope = "use --scope user, which needs no service manager"
 
-// chooseManager selects and starts a service-manager plugin. It uses the one that the person named or that the
-// service record names. Otherwise it picks the plugin with the best score on this machine.
+// chooseManager selects and starts a service-manager plugin. It uses the plugin named in the options or in the
+// service record. Otherwise it picks the plugin with the best score on this machine.
 func (r *run) chooseManager(ctx context.Context) (register.Manager, error) {
 	want := r.o.Manager
 	if want == "auto" || want == "" {
@@ -50,7 +50,7 @@ func (e *Env) closeManager(m register.Manager) {
 	}
 }
 
-// agentService returns agentd's service with everything that r.manager needs to manage it.
+// agentService describes the agentd service to be managed through r.manager.
 func (r *run) agentService() *register.Service {
 	s := &register.Service{Manager: r.manager, Found: r.detected, Host: r.remote.For(r.manager.Description()),
 		Spec: register.Spec(r.dirs, r.scope, r.facts.User),
@@ -97,8 +97,8 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version) || r.missesCredential(ctx))
 	switch {
 	case r.trial:
-		// If the service has a new name, SettleName has stopped the agent. Start it again, because the
-		// running agent performs the trial of the new version.
+		// SettleName stops the agent when it renames the service. Restart the agent, because only a running
+		// agent can give the new version its trial run.
 		if renamed {
 			if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
 				return false, "", err
@@ -107,7 +107,7 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 				return false, "", err
 			}
 		}
-		// As in an update, record the version as failed until it completes a check.
+		// Mark the new version as failed in advance. The mark is cleared once it completes a check.
 		r.setHeld(ctx, r.version)
 		err := r.try(ctx, r.version, false)
 		if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred { // a session or other work has just started

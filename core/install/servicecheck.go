@@ -77,7 +77,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 // /usr/bin/env, which systemd uses to start the agent. The script changes nothing.
 const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && id -Z && stat -L -c %C /usr/bin/env`
 
-// selinux adds a step if SELinux enforces its policy.
+// selinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
 func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	begin := time.Now()
 	r, err := conn.ReadOnly(ctx, ssh.Script{Body: selinuxScript})

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// measureSystemDisk updates f to describe the disk that a system-scope install uses, instead of the home
-// directory's disk.
+// measureSystemDisk replaces the disk details in f, which describe the home directory, with those of the
+// system-scope data directory.
 func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error {
 	dirs, err := place.Resolve(place.Facts{Scope: place.System, Account: f.User})
 	if err != nil {
@@ -38,7 +38,8 @@ func checkSystemDisk(f *ssh.Facts) error {
 	return nil
 }
 
-// checkSystemFiles returns an error if root cannot write the system-scope service files. It only reads (R2).
+// checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
+// so it may run before the host key is confirmed (R2).
 func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {

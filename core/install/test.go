@@ -22,9 +22,8 @@ import (
 // ProbeRunner runs the person's probe plugins on a host. It returns the findings, keyed by probe name.
 type ProbeRunner func(ctx context.Context, h *ssh.Remote) (map[string][]sdk.Finding, error)
 
-// Test checks whether an install would succeed. It changes nothing and pins nothing.
-// Before the host key is confirmed, it runs only fixed probes and commands that plugins
-// declared (R2).
+// Test checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
+// confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
 func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation, scope string, probes ProbeRunner) (*wire.Test, error) {
 	doc := &wire.Test{Schema: wire.SchemaTest, Host: hostArg, Steps: []wire.Step{}}
 	own := *e
@@ -79,7 +78,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	return doc, nil
 }
 
-// tester collects the steps of a test.
+// tester collects the results of Env.Test, step by step.
 type tester struct {
 	*Env
 	doc        *wire.Test
@@ -122,7 +121,7 @@ func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 
 func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Flags, by ssh.Confirmation) (*ssh.Conn, error) {
 	begin := time.Now()
-	by.Unpinned = true // a test pins nothing
+	by.Unpinned = true // do not save the host key
 	conn, err := t.Connect(ctx, hostArg, flags, &by)
 	if n := len(t.doc.Jumps); err != nil && n > 0 && t.doc.Jumps[n-1].Confirmed == "" {
 		t.add("connect", wire.StepFailed, begin, "not tried, because jump host "+t.doc.Jumps[n-1].Host+" failed", "")
@@ -275,7 +274,7 @@ func (t *tester) probes(ctx context.Context, h *ssh.Remote, run ProbeRunner) {
 		for _, f := range list {
 			n++
 			detail := f.Detail
-			if f.Severity != sdk.SeverityWarn { // the finding blocks work but not the install, so the step is only a warning
+			if f.Severity != sdk.SeverityWarn { // only a warning, because the install itself would still succeed
 				detail += "; until this is fixed, the machine accepts no work"
 			}
 			t.add(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))

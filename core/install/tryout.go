@@ -138,8 +138,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	return t.spec, register.MakeLogDir(ctx, r.remote, t.spec)
 }
 
-// Write writes the files that the plugin rendered, as an install does, and remembers them
-// for Clean.
+// Write installs the plugin's service files on the machine, and records them so that Clean can remove them.
 func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
 		root := f.Owner == "root" && t.r.facts.UID != 0
@@ -169,7 +168,7 @@ func (t *Tryout) Remove(ctx context.Context, files []sdk.File) error {
 	return nil
 }
 
-// SetLatch creates or removes the latch.
+// SetLatch creates or removes the latch, the file that keeps the agent stopped.
 func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	body := `rm -f "$1"`
 	if on {
@@ -182,14 +181,14 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 // Clean removes everything that the tryout created. If any of the tryout's processes are still running, Clean
 // kills them and returns an error, because the plugin should have stopped them.
 func (t *Tryout) Clean(ctx context.Context) error {
-	// The limit includes the time that a stopped service takes to end.
+	// The timeout allows for a service that is still shutting down.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
 	defer cancel()
 	if err := t.Remove(ctx, t.written); err != nil {
 		return err
 	}
-	// The name is passed on standard input. If it were an argument, the search for processes
-	// with this name would find itself.
+	// Pass the name on standard input. The script searches the process list for this name, and would match
+	// itself if the name were an argument.
 	out, err := t.r.remote.RunOK(ctx, t.r.scope == place.System, ssh.Script{
 		Args:  append([]string{t.r.dirs.Data, t.r.dirs.Runtime}, t.dirs...),
 		Input: []byte(t.name + "\n"),

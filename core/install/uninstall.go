@@ -31,7 +31,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err := r.mayDelete(ctx, missing); err != nil {
 		return doc, err
 	}
-	if missing == nil { // otherwise the host has no installation, or one that belongs to another machine
+	if missing == nil { // the machine's installation was found on this host
 		if !e.AcceptLostWork {
 			if err := r.step(ctx, "work", func(ctx context.Context) (bool, string, error) { return false, "", r.requireNoWork(ctx, l.Machine) }); err != nil {
 				return doc, err
@@ -191,7 +191,7 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 // removeFiles removes the files of the installation. Sessions that still run keep their
 // open files but lose their directory.
 func (r *run) removeFiles(ctx context.Context) (bool, string, error) {
-	// A runtime directory that a person chose can contain other files.
+	// A custom runtime directory may contain unrelated files, so it must not be removed.
 	if path.Base(path.Dir(r.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
 		r.dirs.Runtime = r.dirs.Data
 	}

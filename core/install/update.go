@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// Update updates a machine with the artifact from this computer. The former version stays on the machine for
-// Rollback. If the new version fails to complete a check, the machine returns to the former version.
+// Update installs the workstation's agent artifact on a machine. The old version is kept for Rollback, and is
+// restored automatically if the new version fails to complete a check.
 func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error) {
 	doc, flags, err := newDoc(l)
 	if err != nil {
@@ -45,8 +45,8 @@ func (r *run) update(ctx context.Context) error {
 			r.doc.Artifact = &wire.InstallArtifact{Version: r.art.Manifest.Version, SHA256: r.art.ID}
 			return r.step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 		}
-		// The new version is already current, because an earlier update was interrupted. The
-		// version to return to after a failure is therefore the previous one, not the current one.
+		// An interrupted update has already pointed the "current" symlink at the new version, so the rollback
+		// target is "previous".
 		r.former = r.found.previous
 	}
 	if err := r.idle(ctx); err != nil {
@@ -137,7 +137,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	switch {
 	case err != nil:
 		return doc, err
-	case !r.planeAnswers: // the new version could not prove that it works without a successful check
+	case !r.planeAnswers: // only a successful check can show that the new version works
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "deferred because the plane does not answer the machine's checks")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
@@ -173,7 +173,7 @@ func (r *run) idle(ctx context.Context) error {
 }
 
 func (r *run) requireIdle(ctx context.Context) error {
-	if r.agentDown { // the update is a repair, and sessions survive it (R34)
+	if r.agentDown { // never defer the repair of a dead agent; sessions survive the update (R34)
 		return nil
 	}
 	st, err := r.status(ctx, nil)
@@ -205,8 +205,8 @@ func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	if f == nil || f.Code != wire.CodeNotFound && !(besideSessions && f.Code == wire.CodeDeferred) {
 		return err
 	}
-	// This agentd is too old for a trial run, or for one while sessions are running. Make the version current
-	// first, and then restart agentd.
+	// This agentd is too old to support trial runs, at least while sessions are running. Switch the "current"
+	// symlink directly, and then restart agentd.
 	if !besideSessions {
 		if err := r.requireIdle(ctx); err != nil {
 			return err
@@ -246,8 +246,7 @@ func (r *run) switchVersion(ctx context.Context, become func(context.Context) er
 	})
 }
 
-// restartService restarts agentd with the service manager. This works even if agentd
-// does not answer.
+// restartService asks the service manager to restart agentd. This works even if agentd is unresponsive.
 func (r *run) restartService(ctx context.Context) error {
 	if r.manager == nil {
 		var err error

@@ -46,8 +46,8 @@ func links(m *artifact.Manifest) []string {
 	return out
 }
 
-// intact reports whether the version directory exists and every file in it has its
-// signed hash. The machine computes the hashes (R3).
+// intact reports whether the version directory exists and all its files match the signed manifest. The hashes
+// are computed on the machine (R3).
 func intact(ctx context.Context, h *ssh.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
 	res, err := h.Script(ctx, ssh.Script{
 		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.Bytes)}, links(a.Manifest)...),
@@ -204,8 +204,7 @@ flush "$d"`})
 	return err
 }
 
-// swapping defines the shell function swap, which replaces a link in the current
-// directory with one rename.
+// swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
 const swapping = flushing + `
 swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
 `

@@ -10,7 +10,7 @@ import (
 	"unsafe"
 )
 
-// stalledAfter is how long an output must stay full to count as stalled.
+// stalledAfter is how long stdout or stderr must block writes before it is considered stalled.
 const stalledAfter = 2 * time.Second
 
 // pollfd mirrors the C struct used by poll(2).
@@ -46,9 +46,9 @@ func stalled(f *os.File) bool {
 	return err == nil && st.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 && full(f, stalledAfter)
 }
 
-// StopScript kills this process with SIGINT if it runs as a step in a foreground shell script. After
-// Ctrl-C, bash stops a script only if the current step has died of this signal. In all other cases
-// StopScript returns, because a program that sends SIGINT expects the exit code 130.
+// StopScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
+// the running command dies from SIGINT, so in a foreground script StopScript kills this process with that
+// signal. Otherwise it returns, because other callers expect exit code 130.
 //
 // Call StopScript just before an exit with the code 130. sig is the signal that this process caught.
 func StopScript(sig os.Signal) {

@@ -7,12 +7,12 @@ import (
 	"unsafe"
 )
 
-// full reports whether f accepts no data for the duration d.
+// full reports whether f stays unwritable, like a full pipe, for the whole duration d.
 func full(f *os.File, d time.Duration) bool {
 	p := pollfd{fd: int32(f.Fd()), events: writable}
 	n, _, errno := syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(d.Milliseconds()))
 	return n == 0 && errno == 0
 }
 
-// parentMayBeShell returns true, because macOS has no /proc that names the parent's program.
+// parentMayBeShell always returns true, because macOS has no /proc in which to look up the parent process.
 func parentMayBeShell() bool { return true }

@@ -8,14 +8,14 @@ import (
 	"unsafe"
 )
 
-// full reports whether f accepts no data for the duration d.
+// full reports whether f stays unwritable, like a full pipe, for the whole duration d.
 func full(f *os.File, d time.Duration) bool {
 	p, limit := pollfd{fd: int32(f.Fd()), events: writable}, syscall.NsecToTimespec(int64(d))
 	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&limit)), 0, 0, 0)
 	return n == 0 && errno == 0
 }
 
-// parentMayBeShell reports whether the name of the parent's program ends with "sh".
+// parentMayBeShell guesses whether the parent process is a shell, by testing whether its name ends in "sh".
 func parentMayBeShell() bool {
 	program, _ := os.Readlink("/proc/" + strconv.Itoa(os.Getppid()) + "/exe")
 	return len(program) > 2 && program[len(program)-2:] == "sh"

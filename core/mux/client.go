@@ -18,7 +18,7 @@ import (
 type Server struct {
 	build  Build
 	note   func(string)                            // receives messages for the person; may be nil
-	stderr io.Writer                               // receives Answer.Said; may be nil
+	stderr io.Writer                               // receives the diagnostic output in Answer.Said; may be nil
 	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
 
 	mu     sync.Mutex
@@ -27,7 +27,7 @@ type Server struct {
 	ready  net.Conn // an open connection that no request has used yet
 }
 
-// Shared reports whether other commands use fleet-host too.
+// Shared reports whether this fleet-host process is shared with other commands, rather than private.
 func (s *Server) Shared() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,8 +116,8 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 	}
 }
 
-// ask sends the Hello and reads the answers until the final one. It returns at once if the context
-// ends. It also returns if a shared fleet-host is frozen.
+// ask sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
+// fleet-host stops responding.
 func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
@@ -198,7 +198,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 	}
 }
 
-// Call is like Do for requests that return no connection.
+// Call is like Do, but for requests that need only an Answer and no stream.
 func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
 	conn, a, err := s.Do(ctx, h, nil)
 	if err != nil {

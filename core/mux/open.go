@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/socket"
 )
 
-// Options select a fleet-host.
+// Options tells Open how to find or start a fleet-host process.
 type Options struct {
 	Program string // the path of fleet-host
 	Socket  string // the socket of the shared fleet-host (see quick.Socket)
@@ -32,8 +32,8 @@ type Options struct {
 	// Private starts a fleet-host for this process only. That fleet-host ends together with this
 	// process.
 	Private bool
-	// MayStart allows Open to start a shared fleet-host if none is running. Otherwise Open starts a private
-	// one.
+	// MayStart decides what Open starts if no shared fleet-host is running: a shared one if true, a private
+	// one if false.
 	MayStart bool
 
 	// Stderr receives the error output from a private fleet-host, and from helper programs such as a
@@ -150,7 +150,7 @@ func (o Options) startShared(ctx context.Context, path string) (net.Conn, error)
 	return connect(ctx, r.Socket)
 }
 
-// lock locks the file at path. While another process holds the lock, it waits.
+// lock takes an exclusive lock on the file at path, waiting up to lockTimeout.
 func lock(ctx context.Context, path string) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -187,7 +187,7 @@ func ready(ctx context.Context, out io.Reader) (*Ready, error) {
 		err error
 	}
 	got := make(chan said, 1)
-	go func() { // this goroutine ends when fleet-host has sent one line, or has ended
+	go func() { // returns once fleet-host prints a line or exits
 		b, err := bufio.NewReaderSize(io.LimitReader(out, MaxMessage), 4096).ReadBytes('\n')
 		got <- said{b, err}
 	}()

@@ -31,33 +31,33 @@ import (
 
 // Values of Hello.Op.
 const (
-	OpStream  = "stream"    // a stream to the agent's API socket, and a token for it
-	OpCopy    = "copy"      // a copy that fleet-host makes: see CopyOrder
-	OpToken   = "token"     // an API token
+	OpStream  = "stream"    // open a stream to the agent's API socket, and return an API token
+	OpCopy    = "copy"      // perform a copy for the client; see CopyOrder
+	OpToken   = "token"     // return an API token
 	OpControl = "control"   // start, stop or restart an agent that does not answer
-	OpStatus  = "status"    // a list of the open connections
-	OpStop    = "stop"      // ends fleet-host
-	OpForget  = "forget"    // closes the SSH connections to one plane's machines and drops their API tokens
-	OpRun     = quick.OpRun // a command to run on behalf of the fleet launcher; see package quick
+	OpStatus  = "status"    // list the open connections
+	OpStop    = "stop"      // shut down fleet-host
+	OpForget  = "forget"    // close the SSH connections to one plane's machines and drop their API tokens
+	OpRun     = quick.OpRun // run a command on behalf of the fleet launcher; see package quick
 )
 
-// MaxMessage limits a message, in bytes.
+// MaxMessage is the maximum size of a message, in bytes.
 const MaxMessage = 256 << 10
 
 // Hello is a client's first message.
 type Hello struct {
 	Op      string `json:"op"`
 	Build   Build  `json:"build"`
-	Verbose bool   `json:"verbose,omitempty"` // the client wants Answer.Note
-	Hears   bool   `json:"hears,omitempty"`   // the client wants Answer.Said
+	Verbose bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
+	Hears   bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.Said)
 
-	Key     string `json:"key,omitempty"`  // the digest of the route (see KeyOf)
+	Key     string `json:"key,omitempty"`  // the digest of the resolved SSH configuration (see KeyOf)
 	Host    string `json:"host,omitempty"` // the SSH destination as the person typed it
 	Plane   string `json:"plane,omitempty"`
 	Machine string `json:"machine,omitempty"`
 	DataDir string `json:"data_dir,omitempty"`
 	Runtime string `json:"runtime_dir,omitempty"`
-	Renew   bool   `json:"renew,omitempty"` // with OpToken: the agent refused the last token
+	Renew   bool   `json:"renew,omitempty"` // with OpToken: get a new token, because the agent rejected the last one
 	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
 	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
 
@@ -66,13 +66,13 @@ type Hello struct {
 	Artifacts string `json:"artifacts,omitempty"`
 }
 
-// Answer is a message from fleet-host. It is final unless one of the fields Note, Said, Need or
-// Superseded is set.
+// Answer is a reply from fleet-host. It is the final reply to a request unless "Note", "Said", "Need" or
+// "Superseded" is set.
 type Answer struct {
-	Note string `json:"note,omitempty"` // a message for the person, with -v
+	Note string `json:"note,omitempty"` // a diagnostic message, shown with -v
 	// Said holds the error output from a connection helper, such as a ProxyCommand.
 	Said []byte `json:"said,omitempty"`
-	// Need asks the client to send the route (sshconfig.Chain) as its next message.
+	// Need, if true, asks the client to send its resolved SSH configuration (sshconfig.Chain) next.
 	Need bool `json:"need,omitempty"`
 	// Superseded means that the client is newer than this fleet-host. The client has to start a new
 	// fleet-host. The old one exits when its other clients have finished.
@@ -97,8 +97,8 @@ type Build struct {
 // the running one.
 func (b Build) Supersedes(old Build) bool { return b.Program > old.Program }
 
-// KeyOf returns the digest of a route. It covers the host, port, user, keys, ssh-agent
-// and algorithms of each hop. Commands with the same digest share a connection.
+// KeyOf returns the digest of a resolved SSH configuration. The digest covers the host, port, user, keys,
+// ssh-agent and algorithms of each hop. Commands with the same digest share a connection.
 func KeyOf(c *sshconfig.Chain) (string, error) {
 	h := sha256.New()
 	enc := json.NewEncoder(h)
@@ -157,7 +157,7 @@ func ReadText(r io.Reader, most int) ([]byte, error) {
 	return b, err
 }
 
-// Exit converts an error for use in a message such as Answer.Error. Exit(nil) returns nil.
+// Exit converts an error to its wire form, as used in Answer.Error. Exit(nil) returns nil.
 func Exit(err error) *wire.CLIErrorDetail {
 	if err == nil {
 		return nil

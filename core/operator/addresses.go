@@ -9,19 +9,19 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Address is what this computer has recorded about a machine's order address. The address never comes from
-// the plane (R37). Each machine has a file of its own, because fleet compares the address at every
-// three-way match and a person can have thousands of machines.
+// Address is the locally stored address for sending signed orders to a machine. It is never taken from the
+// plane (R37). Each machine's address is in a separate file, because fleet reads it on every connection and
+// there may be thousands of machines.
 type Address struct {
 	Name string `json:"name,omitempty"` // the machine's name; set only for manually entered addresses
-	// Value is the text of an order.Address. It is empty if the agent is too old for orders.
+	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
 }
 
 const addressDir = "addresses"
 
-// Address returns the address of a machine, or an Address without a Value if none is known.
+// Address returns a machine's stored order address. The Value field is empty if none is stored.
 func (p *Plane) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
@@ -44,9 +44,9 @@ func (p *Plane) KeepAddress(machine string, a Address) error {
 	return writeJSON(filepath.Join(dir, machine), a)
 }
 
-// LearnAddress stores the order address and agent version that a machine reported in a three-way match. An
-// agent reports an empty address just after it starts, so an empty value overwrites the stored address only if
-// the version has changed.
+// LearnAddress stores the order address and agent version that a machine reported over a verified SSH
+// connection. An agent reports an empty address just after it starts, so an empty value overwrites the stored
+// address only if the version has changed.
 func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	known, err := p.Address(machine)
 	if err != nil {
@@ -58,8 +58,8 @@ func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	return known, p.KeepAddress(machine, known)
 }
 
-// copyAddresses copies order addresses from another login, without overwriting existing ones. It continues
-// after a failure and returns the first error.
+// copyAddresses copies order addresses from another Plane's state, without overwriting existing ones. It
+// continues after a failure and returns the first error.
 func (p *Plane) copyAddresses(from *Plane) error {
 	all, err := os.ReadDir(filepath.Join(from.dir, addressDir))
 	if os.IsNotExist(err) {

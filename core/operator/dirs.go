@@ -12,14 +12,14 @@ import (
 	"fleet.example/fleet/core/mux/quick"
 )
 
-// Dirs finds the directories of one person. The methods State, Cache and Runtime also create
-// the directory that they return, with mode 0700.
+// Dirs locates fleet's per-user directories. The methods State, Cache and Runtime also create the directory
+// that they return, with mode 0700.
 type Dirs struct {
 	Getenv func(string) string
 	UID    int
 }
 
-// DirsOf returns the directories of the calling process's user.
+// DirsOf returns the Dirs for the current user.
 func DirsOf(getenv func(string) string) Dirs { return Dirs{Getenv: getenv, UID: os.Getuid()} }
 
 func (d Dirs) home() string { return d.Getenv("HOME") }
@@ -138,7 +138,7 @@ func (d Dirs) owned(dir string) error {
 	return nil
 }
 
-// RuntimeFile joins a name to the runtime directory.
+// RuntimeFile returns the path of the named file in the runtime directory.
 func (d Dirs) RuntimeFile(name string) (string, error) {
 	dir, err := d.Runtime()
 	if err != nil {

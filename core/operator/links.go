@@ -16,7 +16,7 @@ import (
 type Link struct {
 	Machine  string        `json:"machine"`
 	Name     string        `json:"name"` // the last known name of the machine
-	Host     string        `json:"host"` // as the person typed it
+	Host     string        `json:"host"` // the SSH destination, as the person typed it
 	SSHArgs  []string      `json:"ssh_args,omitempty"`
 	Account  string        `json:"account"`
 	DataDir  string        `json:"data_dir"`
@@ -63,7 +63,7 @@ func (p *Plane) SaveLink(ctx context.Context, l Link) error {
 	})
 }
 
-// RemoveLink removes the link of a machine. It reports whether there was one.
+// RemoveLink removes a machine's link, and reports whether the link existed.
 func (p *Plane) RemoveLink(ctx context.Context, machine string) (had bool, err error) {
 	err = p.updateLinks(ctx, func(m map[string]Link) {
 		_, had = m[machine]
@@ -72,7 +72,7 @@ func (p *Plane) RemoveLink(ctx context.Context, machine string) (had bool, err e
 	return had, err
 }
 
-// UpdateLink changes the link of a machine, if it has one.
+// UpdateLink applies change() to a machine's link. It does nothing if the machine is not linked.
 func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Link)) error {
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		if l, ok := m[machine]; ok {
@@ -82,7 +82,7 @@ func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Lin
 	})
 }
 
-// copyLinks copies links from another login, without overwriting existing ones.
+// copyLinks copies links from another Plane's state, without overwriting existing ones.
 func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	links, err := from.Links()
 	if err != nil || len(links) == 0 {
@@ -141,8 +141,8 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 	return Link{}, false, nil
 }
 
-// UninstallAtHost returns the command that removes the agent without changing the machine's record. It makes
-// sure that fleet does not mistake the host for the name of a machine.
+// UninstallAtHost returns the command line that uninstalls the agent by SSH destination, leaving the machine
+// record alone. The destination is written so that fleet cannot mistake it for a machine name.
 func (l Link) UninstallAtHost() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
 	if l.Scope != "" {

@@ -25,7 +25,7 @@ type linkChange struct {
 
 var errUnchanged = errors.New("no link has changed")
 
-// updateLinks applies a change. It does not write the file if all links stay the same.
+// updateLinks applies change() to the links, and saves them if anything changed.
 func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) error {
 	w, own := &p.linkWriter, &linkChange{apply: change}
 	w.mu.Lock()

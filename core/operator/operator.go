@@ -35,7 +35,7 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	return p, client, err
 }
 
-// CurrentPlane returns the plane that the call selects. It needs no login session.
+// CurrentPlane returns the plane selected by the flags and settings. It works without a login session.
 func CurrentPlane(c *command.Call) (*Plane, error) {
 	d, url := DirsOf(c.Getenv), c.String("plane")
 	if pin := c.String("ca-pin"); pin != "" {

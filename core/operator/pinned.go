@@ -12,7 +12,8 @@ import (
 	"fleet.example/fleet/core/planeclient"
 )
 
-// A URL and a pin are enough to identify a plane, so an automation token can be used without logging in first.
+// A URL and a CA pin (--ca-pin) are enough to identify a plane, so an automation token can be used without
+// logging in first.
 //
 // The invariants: fleet stores a root certificate only after the plane has presented a chain that matches
 // the pin, and sends no token before that. A pin is never ignored. Only `fleet login` can replace the root
@@ -57,7 +58,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
 		return nil, err
 	}
 	return p, durable.UpdateJSON(ctx, p.file("plane.json"), &p.rec, func() error {
-		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a person has logged in meanwhile
+		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a concurrent login has stored different root certificates
 			return differsFromLogin(url)
 		}
 		p.rec.URL, p.rec.RootsPEM = url, roots

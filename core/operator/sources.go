@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Settings returns the value and source of each global flag and of each flag in "further". It does not
-// contact the plane.
+// Settings returns the effective value of each global flag, and where that value was set. "further" lists
+// additional flags to include. Settings does not contact the plane.
 func Settings(c *command.Call, further ...cli.Flag) ([]wire.Setting, error) {
 	d := DirsOf(c.Getenv)
 	_, files, err := readSettings(d)

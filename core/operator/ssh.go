@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-// SSHResolver returns a resolver that asks the person's OpenSSH for its configuration. It
-// caches the answers if it can create a private directory.
+// SSHResolver returns a resolver that gets host settings from the local OpenSSH client. Results are cached if
+// a private directory is available.
 func SSHResolver(getenv func(string) string) sshconfig.Resolver {
 	r := sshconfig.Resolver{Getenv: getenv}
 	dir, err := DirsOf(getenv).Cache()

@@ -18,19 +18,19 @@ import (
 // submits, without the environment and input. The limits below apply to all orders for one plane. When a
 // limit is reached, fleet removes the oldest commands.
 const (
-	submittedFor   = 30 * 24 * time.Hour // as long as the plane keeps an order that has ended
+	submittedFor   = 30 * 24 * time.Hour // matches the plane's retention period for finished orders
 	maxSubmitted   = 10_000
 	submittedBytes = 32 << 20
 	submittedDir   = "orders"
 )
 
-// Submitted is the command of an order.
+// Submitted is the local copy of a submitted order's command line.
 type Submitted struct {
 	ID   string       `json:"id"`
 	Argv []wire.Exact `json:"argv"`
 }
 
-// KeepSubmitted records the command of an order.
+// KeepSubmitted saves a local copy of an order's command line.
 func (p *Plane) KeepSubmitted(machine string, s Submitted) error {
 	dir, err := p.subdir(submittedDir)
 	if err != nil {
@@ -52,7 +52,7 @@ func (p *Plane) Submitted(machine, id string) []wire.Exact {
 	return s.Argv
 }
 
-// SweepSubmitted removes the commands that are too old, and the oldest ones if there are too many.
+// SweepSubmitted deletes expired copies of order commands. If too many remain, it also deletes the oldest.
 func (p *Plane) SweepSubmitted(now time.Time) error {
 	all, err := os.ReadDir(filepath.Join(p.dir, submittedDir))
 	if os.IsNotExist(err) {
@@ -80,8 +80,8 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 	return err
 }
 
-// copySubmitted copies the recorded order commands from another login, and returns the first error. It uses
-// hard links, which are fast to create and preserve the modification times.
+// copySubmitted copies the recorded order commands from another Plane's state, and returns the first error. It
+// uses hard links, which are fast to create and preserve the modification times.
 func (p *Plane) copySubmitted(from *Plane) error {
 	all, err := os.ReadDir(filepath.Join(from.dir, submittedDir))
 	if os.IsNotExist(err) {

@@ -18,8 +18,7 @@ type URLs struct {
 	To string `json:"to,omitempty"`
 }
 
-// URLs returns the URLs that the person has named or signed, and those at which the person has
-// logged in. The URL of p itself is always among them.
+// URLs returns every URL that the person has typed, signed or logged in to for this plane, including p.URL().
 func (p *Plane) URLs() (URLs, error) {
 	var u URLs
 	err := durable.ReadJSON(p.file("urls.json"), &u)

@@ -60,7 +60,7 @@ func AddressOf(id wire.Identity) string {
 	return Address{id.OrderAudience, id.OrderRecipient}.String()
 }
 
-// digest returns a keyed digest of a value. Only somebody who knows the audience can compute it.
+// digest returns a digest of the value, keyed with a.Audience so that the plane cannot compute it.
 func (a Address) digest(purpose string, value []byte) string {
 	h := hmac.New(sha256.New, []byte(a.Audience))
 	h.Write([]byte(purpose + "\x00"))

@@ -9,8 +9,8 @@ import (
 	"unsafe"
 )
 
-// file is a file descriptor. It does not use Go's network poller, because starting the poller takes
-// longer than a request and its response.
+// file is a raw file descriptor. It bypasses Go's network poller, which takes longer to initialize than a
+// whole request takes to complete.
 type file int
 
 // sendTime is the time limit for one write to a socket.
@@ -18,8 +18,8 @@ const sendTime = 10 * time.Second
 
 var errForeign = errors.New("another account serves the socket")
 
-// dial connects to a socket, and verifies that the server runs under the same account. Reads time out after
-// the duration First, until the caller removes the timeout with patient().
+// dial connects to a socket, and verifies that the server runs under the same account. The socket starts with
+// a read timeout (see First), which patient() removes.
 func dial(path string) (file, error) {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
@@ -36,7 +36,7 @@ func dial(path string) (file, error) {
 	if err == nil {
 		var uid int
 		if uid, err = peerUID(fd); err == nil && uid != os.Getuid() {
-			err = errForeign // fleet-front finds the same problem and reports it
+			err = errForeign // not printed here; the command falls back to fleet-front, which reports it
 		}
 	}
 	if err == nil {
@@ -74,7 +74,7 @@ func width(fd int) int {
 	return max(int(size.columns), 1)
 }
 
-// Write writes all bytes.
+// Write writes all of b, continuing after short writes.
 func (f file) Write(b []byte) (n int, err error) {
 	for n < len(b) {
 		m, err := syscall.Write(int(f), b[n:])
@@ -86,7 +86,7 @@ func (f file) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// Read reads at least one byte.
+// Read implements io.Reader. It blocks until at least one byte is available.
 func (f file) Read(p []byte) (int, error) {
 	for {
 		n, err := syscall.Read(int(f), p)

@@ -5,12 +5,12 @@ import (
 	"syscall"
 )
 
-// Main runs the command through fleet-host if possible (see Try). Otherwise it replaces this
-// process with fleet-front, passing the same arguments. It returns the exit code. widen() lets this
-// program use all processors.
+// Main runs the command through fleet-host if possible (see Try). Otherwise it replaces this process with
+// fleet-front, passing the same arguments. It returns the exit code. The callback widen() raises GOMAXPROCS
+// when more threads are needed.
 func Main(args []string, version string, widen func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"
-	completes := len(args) > 1 && args[1] == "__complete" // the Tab key must not wait for a stuck fleet-host
+	completes := len(args) > 1 && args[1] == "__complete" // shell completion must not hang on a stuck fleet-host
 	if !askVersion && !completes {
 		exit, done, goOn := Try(args, widen)
 		if done {
@@ -26,8 +26,7 @@ func Main(args []string, version string, widen func()) int {
 	if !found {
 		return fail("cannot find fleet-front in "+searched, "install fleet's programs into one directory")
 	}
-	// `fleet version` does not run fleet-front. It still fails if fleet-front is missing, because
-	// fleet is then not completely installed.
+	// Handle `fleet version` only after locating fleet-front, so that it fails on an incomplete installation.
 	if askVersion {
 		if _, err := os.Stdout.WriteString("fleet " + version + "\n"); err == nil {
 			return 0

@@ -69,8 +69,8 @@ const (
 	patience    = 2 * time.Second
 	interrupted = 130 // the same as fault.Interrupted
 	failure     = 1   // the same as fault.Failure
-	// bulk is the size, in bytes, from which a piece of output is spliced directly from the pipe to its
-	// destination. Smaller pieces are copied through a buffer.
+	// bulk is a threshold in bytes. Output of at least this size is spliced directly from the pipe to its
+	// destination. Smaller output is copied through a buffer.
 	bulk = 16 << 10
 	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. fleet-host can then
 	// write a whole batch of output without waiting for fleet.
@@ -82,7 +82,7 @@ const (
 )
 
 // Try runs the command through fleet-host if possible. If "done" is false, the caller must run fleet-front
-// with the command line in goOn. widen() lets this program use all processors.
+// with the command line in goOn. The callback widen() raises GOMAXPROCS when more threads are needed.
 func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 	exe, err := os.Executable()
 	if err != nil {
@@ -105,7 +105,7 @@ func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 
 type attempt struct {
 	socket                file
-	pipe                  file // fleet-host writes the output to the other end
+	pipe                  file // the read end of the pipe that carries the command's output
 	args                  []string
 	stdin, stdout, stderr *os.File
 	widen                 func()
@@ -113,17 +113,17 @@ type attempt struct {
 	session  string
 	begun    atomic.Bool
 	at       int64         // the offset of the next byte of the session's output
-	failed   syscall.Errno // the error of a failed write
+	failed   syscall.Errno // why writing the output failed, or 0
 	enlarged bool          // the pipe has been enlarged to pipeSize
 
 	reading sync.Mutex // held while standard input is read
 	read    int64      // how many bytes of standard input were read
-	input   []byte     // the most recent input; trimmed to no less than keptInput bytes
+	input   []byte     // recent standard input; at least the last keptInput bytes are kept
 
 	sending sync.Mutex
 	frames  atomic.Int64     // the number of frames received so far
 	caught  atomic.Int32     // the last signal that was caught
-	early   []syscall.Signal // signals that were caught before Begin
+	early   []syscall.Signal // signals caught before the Begin frame arrived
 	last    syscall.Signal   // the last signal that was sent to fleet-host
 	lastAt  int64            // the value of "frames" when the last signal was sent
 }
@@ -151,7 +151,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	}
 	signal.Stop(signals)
 	close(signals)
-	<-relayed // after this, a.last does not change any more
+	<-relayed // wait for relay to return, so that a.last is safe to read
 	if !a.begun.Load() {
 		for _, s := range a.early {
 			syscall.Kill(syscall.Getpid(), s)
@@ -180,11 +180,11 @@ func Signals() []os.Signal {
 // process group, so fleet receives two signals for a single interrupt.
 const Twice = 100 * time.Millisecond
 
-// RejoinFlag is a flag of `fleet exec`. With it, fleet-front continues a command after fleet-host
-// has ended. The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may
-// have started. OFFSET is where its output continues. SIGNAL is the number of a signal that may not
-// have reached the command, or 0. INPUT is how many bytes of standard input were read. FILE is the
-// descriptor of an open file that holds the tail of that input, or 0.
+// RejoinFlag names the `fleet exec` flag that makes fleet-front resume a command after fleet-host has died.
+// The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may have started. OFFSET
+// is where its output continues. SIGNAL is the number of a signal that may not have reached the command, or 0.
+// INPUT is how many bytes of standard input were read. FILE is the descriptor of an open file that holds the
+// tail of that input, or 0.
 const RejoinFlag = "rejoin"
 
 // isExec reports whether the command is `fleet exec`. Of the commands that fleet-host runs, only exec starts a
@@ -194,7 +194,7 @@ func (a *attempt) isExec() bool {
 	return end > 0 && slices.Contains(a.args[:end], "exec")
 }
 
-// rejoin returns the command line with which fleet-front continues the command.
+// rejoin returns the command line that makes fleet-front resume this command (see RejoinFlag).
 func (a *attempt) rejoin() []string {
 	if !a.isExec() {
 		return a.args
@@ -265,7 +265,7 @@ func (a *attempt) ask(built int64) error {
 	return err
 }
 
-// send sends a frame and the bytes that follow it.
+// send writes a frame header to fleet-host, followed by the payload p.
 func (a *attempt) send(kind byte, n int64, p []byte) error {
 	a.sending.Lock()
 	defer a.sending.Unlock()
@@ -318,10 +318,10 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 	}
 }
 
-// errDeclined means that fleet-host has started nothing for this command.
+// errDeclined means that fleet-host declined the command without starting it.
 var errDeclined = errors.New("declined")
 
-// follow waits for Begin, and then writes the output until the exit code arrives.
+// follow waits for the Begin frame, and then prints the command's output until the exit code arrives.
 func (a *attempt) follow() (exit int, err error) {
 	answer := make([]byte, 1)
 	_, err = a.socket.Read(answer)
@@ -330,7 +330,7 @@ func (a *attempt) follow() (exit int, err error) {
 		return 0, errDeclined
 	case err != nil:
 		return 0, err
-	case answer[0] == 0: // the first byte of a mux.Answer, which is always an error here
+	case answer[0] == 0: // a zero byte starts a mux.Answer, which fleet-host sends here only to report an error
 		return 0, errDeclined
 	case answer[0] == BeginRead:
 		a.widen() // one thread waits for input, and another for output
@@ -352,7 +352,7 @@ func (a *attempt) follow() (exit int, err error) {
 		case Gap:
 			a.at += n
 		case Exit:
-			if n == 0 && a.failed != 0 { // the command succeeded before fleet-host learned that fleet cannot write the output
+			if n == 0 && a.failed != 0 { // the command exited with 0, but some of its output could not be written
 				return a.unwritten()
 			}
 			return int(byte(n)), nil
@@ -383,8 +383,8 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 				a.at += moved
 				continue
 			}
-			// move has failed. Some files accept only write(2), so try that below. If it fails too, its
-			// error is the one to report.
+			// Splicing failed. Some files support only write(2), so fall back to that below, and report an
+			// error only if the fallback fails too.
 		}
 		m, err := a.pipe.Read(buf[:min(n, int64(len(buf)))])
 		if err != nil {

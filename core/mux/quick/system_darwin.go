@@ -39,8 +39,8 @@ const (
 	localPeerCred = 1
 )
 
-// peerUID returns the account of the process that listens on the socket. It calls getsockopt
-// itself, because golang.org/x/sys/unix links packages that are slow to start.
+// peerUID returns the user ID of the process that listens on the socket. It calls getsockopt itself, because
+// golang.org/x/sys/unix links packages that are slow to start.
 func peerUID(fd int) (int, error) {
 	var cred xucred
 	size := uint32(unsafe.Sizeof(cred))
@@ -52,5 +52,5 @@ func peerUID(fd int) (int, error) {
 	return int(cred.uid), nil
 }
 
-// enlarge does nothing, because this system chooses the size of a pipe itself.
+// enlarge does nothing, because macOS sizes pipe buffers automatically.
 func enlarge(int, int) {}

@@ -8,7 +8,7 @@ import (
 // resolved returns the path unchanged: on linux, os.Executable returns no symbolic links.
 func resolved(exe string) string { return exe }
 
-// peerUID returns the account of the process that listens on the socket.
+// peerUID returns the user ID of the process that listens on the socket.
 func peerUID(fd int) (int, error) {
 	cred, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
 	if err != nil {
@@ -31,7 +31,7 @@ func move(from, to int, n int64) (int64, error) {
 	return syscall.Splice(from, nil, to, nil, int(min(n, 1<<20)), 0)
 }
 
-// enlarge gives a pipe room for n bytes. It ignores errors, because a small pipe works too.
+// enlarge sets a pipe's capacity to n bytes. It ignores errors, because a small pipe is only slower.
 func enlarge(pipe, n int) {
 	syscall.Syscall(syscall.SYS_FCNTL, uintptr(pipe), syscall.F_SETPIPE_SZ, uintptr(n))
 }

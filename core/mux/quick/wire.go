@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// OpRun is the value of mux.Hello.Op with which fleet asks fleet-host to run a command.
+// OpRun is the operation (mux.Hello.Op) that asks fleet-host to run a command.
 const OpRun = "run"
 
 // hello returns the mux.Hello that comes before the Request, encoded as a message. "built" identifies
@@ -21,20 +21,21 @@ func hello(built int64) []byte {
 // without an answer, it has started nothing.
 const (
 	Begin     = 'b' // fleet-host starts the session now
-	BeginRead = 'i' // the same, for a command that reads standard input
+	BeginRead = 'i' // like Begin, but the command also reads standard input
 )
 
-// A frame consists of a kind and a number. fleet-host writes the following kinds to the pipe. The comment on
-// each kind explains its number. For output and notices, the data follows directly after the frame.
+// These are the frame kinds that fleet-host writes to the pipe. Each frame also carries an integer, whose
+// meaning is given below. Output and notice frames are followed by their data.
 const (
 	Stdout = 'o' // length of the session output that follows, in bytes
 	Stderr = 'e'
-	Notice = 'n' // number of bytes in a message from fleet-host itself, for standard error
+	Notice = 'n' // length of the message that follows, which fleet-host wants on standard error
 	Gap    = 'g' // number of bytes of output that are missing because the machine deleted them
 	Exit   = 'x' // the exit code
 )
 
-// The fleet program sends these kinds of frame over the socket; the comments say what the number means.
+// These are the frame kinds that fleet sends over the socket. Each frame also carries an integer, whose
+// meaning is given below.
 const (
 	Go     = 'r' // number unused; tells fleet-host that signal handlers are installed and the session can start
 	Signal = 'k' // the number of a signal
@@ -42,13 +43,13 @@ const (
 	Input  = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input
 )
 
-// MaxInput limits the bytes that follow an Input frame.
+// MaxInput is the maximum payload of an Input frame, in bytes.
 const MaxInput = 64 << 10
 
-// frameSize is the size of a frame, without the bytes that follow it.
+// frameSize is the size of a frame header in bytes.
 const frameSize = 9
 
-// AppendFrame appends a frame.
+// AppendFrame appends an encoded frame header to b.
 func AppendFrame(b []byte, kind byte, n int64) []byte {
 	b = append(b, kind)
 	for shift := 56; shift >= 0; shift -= 8 {
@@ -57,7 +58,7 @@ func AppendFrame(b []byte, kind byte, n int64) []byte {
 	return b
 }
 
-// ReadFrame reads a frame, but not the bytes that follow it.
+// ReadFrame reads a frame header. The caller reads the payload, if any.
 func ReadFrame(r io.Reader) (kind byte, n int64, err error) {
 	b := make([]byte, frameSize)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -74,8 +75,8 @@ func ReadFrame(r io.Reader) (kind byte, n int64, err error) {
 
 var errFrame = errors.New("malformed frame")
 
-// MaxRequest limits a Request, in bytes. If the arguments and the environment need more,
-// fleet-front runs the command.
+// MaxRequest is the maximum size of a Request, in bytes. A command whose arguments and environment do not fit
+// runs in fleet-front instead.
 const MaxRequest = 512 << 10
 
 // Request describes a command that fleet asks fleet-host to run.

@@ -25,7 +25,7 @@ const (
 	// maxEarly is how many bytes of output can be buffered before Begin. This amount fits into a pipe, so
 	// Begin never blocks on the client when it flushes the buffer.
 	maxEarly = 32 << 10
-	// maxCollected limits how much output is collected before it is written to the pipe, in bytes.
+	// maxCollected is how many bytes of output are buffered before they are flushed to the pipe.
 	maxCollected = 256 << 10
 	// frameRoom is the space reserved for a frame header in front of the collected output.
 	frameRoom = 9
@@ -45,12 +45,12 @@ type Call struct {
 
 	mu     sync.Mutex // held while something is written to the pipe
 	begun  bool
-	early  []byte // frames from before Begin
+	early  []byte // frames buffered until Begin is called
 	ctx    context.Context
-	stream bool  // see Stream
+	stream bool  // call Begin automatically when "early" is full (see Stream)
 	failed error // set when the client reports that it cannot write the output
 	fail   context.CancelCauseFunc
-	kind   byte   // the kind of the collected output
+	kind   byte   // the frame kind of the buffered output, such as quick.Stdout
 	frame  []byte // space for a frame header, followed by the collected output
 }
 
@@ -132,7 +132,7 @@ func (c *Call) read() {
 			}
 			select {
 			case c.input <- p:
-			default: // the client sent input that nobody asked for
+			default: // the client sent unrequested input
 				return
 			}
 		default:
@@ -193,8 +193,8 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, within co
 	return c.Session, within, err
 }
 
-// Stream makes the writer call Begin itself once the early output exceeds maxEarly bytes. Without
-// Stream, that write fails.
+// Stream enables streaming of long output: Begin is called automatically once more than maxEarly bytes are
+// buffered. By default, exceeding that limit before Begin is a write error.
 func (c *Call) Stream() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,8 +208,8 @@ func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
 // then left to fleet-front, which can show messages to the person while it connects.
 var errDown = errors.New("there is no connection")
 
-// Do is like mux.Server.Do, but this process serves the request itself. Hello.Key must be the key
-// of the route.
+// Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
+// "route" returns (see mux.KeyOf).
 func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error) {
 	if h.Op != mux.OpStream && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
@@ -226,8 +226,8 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 	return &ownStream{far, sync.OnceFunc(leave)}, m, nil
 }
 
-// Connected reports whether this process has an SSH connection to the given ssh_config host alias. If
-// it has none, the client runs the command itself, so this process does not need to resolve the alias.
+// Connected reports whether this process has an SSH connection to the given ssh_config host alias. This lets
+// the caller decline a command early, without resolving the alias.
 func (c *Call) Connected(alias string) bool {
 	c.server.mu.Lock()
 	conns := c.server.list()
@@ -245,7 +245,7 @@ type ownStream struct {
 	leave func()
 }
 
-// CloseWrite closes the writing direction.
+// CloseWrite shuts down the sending side of the stream.
 func (o *ownStream) CloseWrite() error { return closeWrite(o.Conn) }
 
 func (o *ownStream) Close() error {
@@ -281,7 +281,7 @@ func (w writer) TerminalWidth() int {
 	return w.call.Request.Width
 }
 
-// errNotBegun means that the client has to run the command itself.
+// errNotBegun means that Begin has not succeeded, so the client must run the command itself.
 var errNotBegun = errors.New("the command has not begun")
 
 func (w writer) Write(p []byte) (int, error) {

@@ -21,7 +21,8 @@ import (
 // security key.
 const dialTimeout = 3 * time.Minute
 
-// sharedConn is the SSH connection for one route. If the connection is lost, the next client reconnects.
+// sharedConn is the SSH connection that all clients with the same SSH configuration share. If the connection
+// is lost, the next client reconnects.
 type sharedConn struct {
 	server *Server
 	key    string
@@ -31,22 +32,22 @@ type sharedConn struct {
 	route   *sshconfig.Chain // nil until a client has sent it
 	conn    *ssh.Conn
 	dead    <-chan struct{}
-	trust   string // snapshot of the pins, from the last call to Config.Trusted
+	trust   string // the host key pins as of the last call to Config.Trusted
 	attempt *attempt
 	awaited <-chan struct{} // the channel on which expectAnswer waits for incoming data
-	output  *dialOutput     // stderr from conn's helper programs; any unsent part is shown during the next dial
+	output  *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial
 	failed  error           // why the connection is down, for mux.OpStatus
 	since   time.Time       // when the connection entered its current state
 	used    time.Time
 	clients int
-	busy    int // background tasks that use the connection
+	busy    int // the number of background tasks that use the connection
 	agents  map[agentKey]*agent
 }
 
-// agentKey identifies an agent that one connection reaches.
+// agentKey distinguishes the agents that are reachable over the same SSH connection.
 type agentKey struct{ plane, machine, data, runtime string }
 
-// attempt is one dial with its waiting clients.
+// attempt is a dial in progress. Several clients can wait for the same attempt.
 type attempt struct {
 	done    chan struct{}
 	conn    *ssh.Conn
@@ -163,7 +164,7 @@ func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (s
 	return s.Trusted(conn, route, seen)
 }
 
-// dial starts an attempt. The caller holds w.mu.
+// dial starts connecting in the background. The caller holds w.mu.
 func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
@@ -178,7 +179,8 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 		conn, err := s.Dial(ctx, route, a.note, t.output)
 		mark := ""
 		if err == nil {
-			// A login can take minutes, and the person can remove the pin meanwhile.
+			// Check the pinned host key again: an SSH login can take minutes, and the pin may have been
+			// removed.
 			var ok bool
 			if mark, ok = s.trusted(conn, route, ""); !ok {
 				err = fault.New(fault.HostKey, "host_key_changed", "the pinned host key of %s changed during the login", w.host)
@@ -211,7 +213,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			return
 		}
 		t.output.markDialed()
-		w.discard() // closes a connection that has stayed silent (see expectAnswer)
+		w.discard() // close the old, unresponsive connection, if any (see expectAnswer)
 		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
 		w.trust = mark
 	})
@@ -254,7 +256,7 @@ func (w *sharedConn) drop(why string) {
 	}
 }
 
-// agent returns the agent for a Hello on a live connection. It creates the agent if there is none.
+// agent returns the state for the agent that h addresses, creating it on first use.
 func (s *Server) agent(w *sharedConn, conn *ssh.Conn, h mux.Hello, note func(string, ...any)) *agent {
 	k := agentKey{h.Plane, h.Machine, h.DataDir, h.Runtime}
 	w.mu.Lock()

@@ -19,8 +19,8 @@ type dialOutput struct {
 	more   chan struct{}
 }
 
-// markDialed marks the end of a successful dial. After that, no client waits for the connection, so no
-// client receives further output.
+// markDialed records the output offset at which the dial succeeded. Clients stop reading at that point, so
+// later output is kept for afterDial.
 func (s *dialOutput) markDialed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

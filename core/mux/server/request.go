@@ -24,7 +24,7 @@ import (
 type requester struct {
 	server *Server
 	conn   net.Conn  // the client's connection, or nil for an in-process request (see Call.Do)
-	call   *Call     // the command that makes the request if conn is nil
+	call   *Call     // the calling command, for an in-process request
 	given  mux.Route // returns the route for an in-process request
 	hello  mux.Hello
 
@@ -32,7 +32,7 @@ type requester struct {
 	done bool       // the final Answer was sent
 }
 
-// answer sends the final Answer. After it, the server sends nothing but the bytes of a stream.
+// answer sends the final Answer. From then on, the connection carries only stream data.
 func (a *requester) answer(m mux.Answer) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -220,8 +220,9 @@ func gone(c *ssh.Conn) bool {
 	}
 }
 
-// control runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only when the agent does
-// not answer, so that verb simply starts the agent, unless a person has stopped it.
+// control runs `agentd start` or `agentd stop` on the machine. A "restart" request only starts the agent,
+// because clients send it only if the agent is unresponsive. Unlike "start", it leaves a deliberately stopped
+// agent alone.
 func (a *requester) control(ctx context.Context) {
 	st, err := a.controlled(ctx)
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})

@@ -37,7 +37,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Config has the functions and settings of a Server.
+// Config holds a Server's dependencies and settings.
 type Config struct {
 	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v. Helpers
 	// such as a ProxyCommand write their standard error to "output", which the person sees even without -v.
@@ -48,15 +48,15 @@ type Config struct {
 	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
 	Run func(ctx context.Context, c *Call) (exit int)
 	// Upkeep installs automatic updates. It is started in the background once per machine and connection,
-	// after the first three-way match. It can be nil.
+	// after the machine's identity has been verified. It can be nil.
 	Upkeep func(ctx context.Context, m Upkept)
-	// Matched is called in the background after every successful three-way match. It can be nil.
+	// Matched is called in the background each time a machine's identity is verified (R5). It can be nil.
 	Matched func(h mux.Hello, id wire.Identity)
 	// Outcome is called with the result of every dial. It can be nil.
 	Outcome func(h mux.Hello, err error)
 
 	Build  mux.Build
-	Status wire.Mux // the server's own fields in the answer to mux.OpStatus
+	Status wire.Mux // the fixed part of the status report, which describes the server itself
 	// Idle is how long an unused connection stays open, and how long an unused server
 	// keeps running. Zero means forever.
 	Idle time.Duration
@@ -64,8 +64,8 @@ type Config struct {
 	// cannot be removed now, for example because another server is starting at the same path. Retire can be
 	// nil.
 	Retire func() bool
-	// Reachable reports whether the socket path still leads to this server. If not, the server retires.
-	// Reachable can be nil.
+	// Reachable reports whether the socket path still leads to this server. If not, the server stops accepting
+	// clients. Reachable can be nil.
 	Reachable func() bool
 }
 
@@ -76,7 +76,7 @@ const (
 	acceptAgain = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
-	// maxConns limits the number of connections.
+	// maxConns limits the number of shared SSH connections.
 	maxConns = 256
 	// tickEvery is how often the server checks its connections.
 	tickEvery = 5 * time.Second
@@ -94,7 +94,7 @@ type Server struct {
 	retired       bool
 	stop          context.CancelFunc
 	closeListener func() error
-	drained       chan struct{} // closed when a retired server has no clients any more
+	drained       chan struct{} // closed once the server has stopped accepting clients and the last one has left
 	wg            sync.WaitGroup
 }
 
@@ -250,7 +250,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		return
 	}
 	c.SetDeadline(time.Time{})
-	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun from a newer fleet is only declined; fleet-front then replaces this server
+	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun is declined instead; its fallback, fleet-front, then replaces this server
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}

@@ -10,7 +10,8 @@ import (
 // maxWaiting limits how many signals are kept until the command calls Notify.
 const maxWaiting = 4
 
-// signals passes the signals of a client to its command. The zero value is ready to use.
+// signals delivers the signals that a client forwards to the command running on the client's behalf. The zero
+// value is ready to use.
 type signals struct {
 	mu      sync.Mutex
 	to      map[chan<- os.Signal][]os.Signal

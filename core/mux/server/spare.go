@@ -28,8 +28,8 @@ type spares struct {
 	ended  bool
 }
 
-// spare is an unused stream. A goroutine reads from it, so that the server notices if the
-// agent closes it.
+// spare is a stream to an agent that is opened ahead of need. A background read detects whether the agent
+// closes the stream in the meantime.
 type spare struct {
 	net.Conn
 	since time.Time
@@ -71,7 +71,7 @@ func (s *spare) Read(p []byte) (int, error) {
 	return s.Conn.Read(p)
 }
 
-// WriteTo lets io.Copy read directly from the stream after the first bytes.
+// WriteTo writes the bytes that the background read received, and then copies the rest of the stream to w.
 func (s *spare) WriteTo(w io.Writer) (int64, error) {
 	if !s.begun {
 		c := <-s.first
@@ -89,10 +89,10 @@ func (s *spare) WriteTo(w io.Writer) (int64, error) {
 	return int64(n) + m, err
 }
 
-// CloseWrite closes the writing direction.
+// CloseWrite shuts down the sending side of the stream.
 func (s *spare) CloseWrite() error { return closeWrite(s.Conn) }
 
-// closeWrite closes the writing direction, or the whole connection if that is not possible.
+// closeWrite half-closes c. If c does not support that, it closes c completely.
 func closeWrite(c net.Conn) error {
 	if h, ok := c.(interface{ CloseWrite() error }); ok {
 		return h.CloseWrite()

@@ -10,10 +10,9 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// A network can drop a connection without telling either end, for example after a sleep or when a
-// NAT mapping expires. Keepalives need up to 45 seconds to notice this. A person should not wait that
-// long, so the server dials a second connection as soon as the first one stays silent after a command
-// has started or has sent input.
+// A network can drop a connection without telling either end, for example after a sleep or when a NAT mapping
+// expires. Keepalives need up to 45 seconds to notice this. That is too long to wait. So when a command starts
+// or sends input and the host does not respond promptly, the server dials a second connection.
 //
 // The old connection is replaced only if it stays silent until the new one has logged in. A connection is
 // therefore never dropped merely because the command or the network is slow. If the dial fails, the old
@@ -28,7 +27,8 @@ const (
 	standbyAfter = 800 * time.Millisecond
 )
 
-// expectAnswer replaces conn in the background if it stays silent. The caller holds w.mu.
+// expectAnswer watches conn in the background, and dials a replacement if no data arrives soon. The caller
+// holds w.mu.
 func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 	arrival := conn.NextArrival()
 	if w.awaited == arrival {
@@ -85,7 +85,7 @@ type watchedStream struct {
 	client *requester
 
 	mu      sync.Mutex
-	used    bool            // true after the first write, which Server.up already monitors
+	used    bool            // set by the first write, which needs no timer because Server.up watches for its reply
 	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 
@@ -125,5 +125,5 @@ func (s *watchedStream) check() {
 // WriteTo lets io.Copy read directly from the stream.
 func (s *watchedStream) WriteTo(w io.Writer) (int64, error) { return socket.Copy(w, s.Conn) }
 
-// CloseWrite closes the writing direction.
+// CloseWrite shuts down the sending side of the stream.
 func (s *watchedStream) CloseWrite() error { return closeWrite(s.Conn) }

@@ -31,7 +31,7 @@ func (t *timed) Write(b []byte) (int, error) {
 	return t.write.within(func() (int, error) { return t.Conn.Write(b) })
 }
 
-// CloseWrite closes the writing direction.
+// CloseWrite shuts down the sending side of the stream.
 func (t *timed) CloseWrite() error { return closeWrite(t.Conn) }
 
 func (t *timed) SetDeadline(at time.Time) error {

@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Upkept describes a machine to Config.Upkeep.
+// Upkept is the argument of Config.Upkeep. It gives access to the machine that may need an update.
 type Upkept struct {
 	Hello mux.Hello // the request that first reached this machine's agent
 	Conn  *ssh.Conn
 	Runs  string // the version of the agent
 	// Status returns the status of the agent.
 	Status func(ctx context.Context) (*wire.AgentStatus, error)
-	// Say stores the state of the machine's update for mux.OpStatus. If "words" is not empty, the next
-	// client shows it to the person.
+	// Say records the update's progress for status reports. "words" is an optional message for the next client
+	// to display.
 	Say func(u wire.MuxUpdate, words string)
 	// Busy keeps the connection and the server running until done() is called.
 	Busy func() (done func())
@@ -51,7 +51,7 @@ func (g *agent) upkeep(runs string) {
 			},
 			Busy: func() func() {
 				g.sharedConn.hold(1)
-				s.enter(1) // register as a client, so that a retired server waits for the update
+				s.enter(1) // count as a client, so that the server does not exit during the update
 				return func() {
 					s.enter(-1)
 					g.sharedConn.hold(-1)
@@ -60,7 +60,7 @@ func (g *agent) upkeep(runs string) {
 	})
 }
 
-// kept is a dialer with a token that belongs to the server, not to a client.
+// kept is the dialer for the server's own requests to an agent.
 type kept struct {
 	*ssh.AgentSocket
 	agent *agent

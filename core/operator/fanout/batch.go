@@ -13,8 +13,8 @@ import (
 // the links file. It is stored in the context, because commands wrap this package's lookups in their own
 // Find functions. Only one goroutine uses a batch.
 //
-// A batch is only an optimization and reports no errors. If a word is not in the batch, AtPlane looks it up
-// separately.
+// A batch is only an optimization and reports no errors. If a name or ID is not in the batch, AtPlane looks it
+// up separately.
 type batch struct {
 	words []string
 	asked bool
@@ -28,8 +28,9 @@ func withBatch(ctx context.Context, words []string) context.Context {
 	return context.WithValue(ctx, batchKey{}, &batch{words: words})
 }
 
-// fromBatch returns the machine that a word names. The first call looks up all words at once. The lookup is
-// lazy, so a command whose machines all have links never contacts the plane.
+// fromBatch returns the machine with the name or ID in "word". The first call resolves all the command's
+// arguments in one request. The lookup is lazy, so a command whose machines all have links never contacts the
+// plane.
 func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
 	b, _ := ctx.Value(batchKey{}).(*batch)
 	if b == nil || len(b.words) < 2 {
@@ -43,7 +44,7 @@ func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bo
 	return m, ok && (!exact || m.ID == word || m.Name == word)
 }
 
-// linksOf is like p.Links, but reads the file once for a batch.
+// linksOf is like p.Links, but caches the result in the context's batch, if there is one.
 func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err error) {
 	b, _ := ctx.Value(batchKey{}).(*batch)
 	if b == nil {

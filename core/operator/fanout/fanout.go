@@ -48,22 +48,22 @@ type Spec struct {
 	Trailing bool
 	// Linked means that the command needs a link to the machine.
 	Linked bool
-	// Destructive means that the command cannot be undone. It needs --yes with a selector, and
-	// accepts no prefix of a name or ID.
+	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
+	// a selector requires --yes.
 	Destructive bool
 	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
 	// once, and cancels its running work after --max-failed failures.
 	Cheap bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
-	// Previews means that Over calls the Do function even in a dry run. That function must then change
-	// nothing.
+	// Previews means that the command implements --dry-run itself. Spec.Over then calls the Do function in a
+	// dry run too, and that function must not change anything.
 	Previews bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
 }
 
-// Machine is a machine that was selected or named.
+// Machine is one of the machines on which a command runs.
 type Machine struct {
 	ID, Name string
 	// Link holds the SSH destination. It is nil if there is no link on this computer.
@@ -87,7 +87,7 @@ type One struct {
 	Out, Err io.Writer
 }
 
-// Alone returns the One for a command that runs on a single machine.
+// Alone returns the per-machine state for a command that runs on only one machine.
 func Alone(c *command.Call, m Machine) *One {
 	return &One{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
 }
@@ -104,7 +104,7 @@ type Outcome struct {
 	Changes []wire.FieldChange
 	// Machine identifies the machine if its ID only became known during the command, as in an install.
 	Machine *Machine
-	// Printed means that the work has already printed its result.
+	// Printed means that the Do function has already printed the result.
 	Printed bool
 	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Words on
 	// standard error.

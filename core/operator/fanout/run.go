@@ -133,7 +133,7 @@ type result struct {
 	is   bool // true once the result is set
 }
 
-// run is the state of a command on many machines.
+// run holds the state of one command while it runs on multiple machines.
 type run struct {
 	sel   *Selection
 	call  *command.Call
@@ -169,7 +169,7 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 	var group errgroup.Group
 	switch {
 	case r.dry:
-		group.SetLimit(1) // a dry run handles one machine at a time, so the results are in the order of the machines
+		group.SetLimit(1) // run sequentially, so that a dry run prints its results in order
 	case !r.sel.spec.Cheap:
 		group.SetLimit(r.call.Int("parallel"))
 	}
@@ -181,7 +181,7 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 			}
 			o, flush := r.part(m)
 			what, err := do(within, o)
-			// The output of a machine precedes its result.
+			// Flush the machine's output before printing its result.
 			if ferr := flush(); ferr != nil && err == nil {
 				err = ferr
 			}
@@ -216,7 +216,7 @@ func (r *run) label(m Machine) string {
 	return m.Label()
 }
 
-// shared is standard output or standard error, which all machines share.
+// shared serializes the writes of all machines to standard output or standard error.
 type shared struct {
 	r   *run
 	put func(p []byte)
@@ -254,7 +254,7 @@ func (r *run) note(p []byte) {
 	r.meter()
 }
 
-// meter prints the progress on a line that the next output replaces.
+// meter prints a temporary progress line, which the next output overwrites.
 func (r *run) meter() {
 	if n := r.sum.OK + r.sum.Failed + r.sum.NotBegun; r.progress && n < len(r.results) {
 		r.call.Stderr.Printf("%d of %d", n, len(r.results))
@@ -267,7 +267,7 @@ func (r *run) unmeter() {
 	}
 }
 
-// part creates the streams for one machine.
+// part sets up one machine's output streams, and also returns a function that flushes them.
 func (r *run) part(m Machine) (*One, func() error) {
 	stdout, stderr := shared{r, r.print}, shared{r, r.note}
 	label := prefixed(r.label(m))
@@ -348,7 +348,7 @@ func (r *run) show(done result) {
 	case err != nil:
 		text := command.Wrap(label+": "+oneLine(err.Message), "  ") + "\n"
 		start := "  hint: "
-		for line := range strings.Lines(err.Hint) { // a line can end with a command, so do not join or wrap lines
+		for line := range strings.Lines(err.Hint) { // keep the lines intact, so that commands in them can be copied
 			text += start + oneLine(strings.TrimSpace(line)) + "\n"
 			start = "        "
 		}

@@ -30,7 +30,7 @@ func SelectFlags() []ufcli.Flag {
 	}
 }
 
-// Filter returns the values of SelectFlags.
+// Filter builds a machine filter from the flags that SelectFlags defines.
 func Filter(c *command.Call) (wire.MachineFilter, error) {
 	var f wire.MachineFilter
 	var given []string // the flags that are set; calling IsSet for each flag would be slow
@@ -50,7 +50,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		{"blocker", &f.Blocker, nil},
 		{"agent-version", &f.AgentVersion, nil},
 	} {
-		if one.flag == "selector" { // a machine must match every -l
+		if one.flag == "selector" { // repeated -l flags are combined with AND
 			*one.value = strings.Join(c.StringSlice(one.flag), ",")
 		} else {
 			*one.value = c.String(one.flag)
@@ -60,7 +60,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		case one.allowed != nil && !slices.Contains(one.allowed, *one.value):
 			return f, fault.Usagef("--%s must be one of %s, not %q", one.flag, strings.Join(one.allowed, ", "), *one.value)
 		case *one.value == "":
-			// An empty variable in a script must not select every machine.
+			// Reject an empty value. It may come from an unset shell variable, and would select every machine.
 			return f, fault.Usagef("--%s is empty", one.flag).WithHint("--all selects every machine")
 		}
 	}
@@ -74,7 +74,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	return f, nil
 }
 
-// CheckWord refuses a word that cannot be the name or ID of a machine.
+// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
 func CheckWord(word string) error {
 	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 		return fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
@@ -82,7 +82,7 @@ func CheckWord(word string) error {
 	return nil
 }
 
-// Selection describes which machines a call selects.
+// Selection describes the machines that a command line selects.
 type Selection struct {
 	// Rest holds the arguments after MACHINE, if Spec.Trailing is set.
 	Rest []string
@@ -142,7 +142,7 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	return sel, nil
 }
 
-// Find is a function that returns the machine that an argument names.
+// Find resolves a MACHINE argument to a machine.
 type Find func(ctx context.Context, c *command.Call, word string) (Machine, error)
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
@@ -177,8 +177,8 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 		}
 		return strings.Compare(a.ID, b.ID)
 	})
-	// Two arguments can name the same machine: by the name in its link, and by its name at the
-	// plane.
+	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
+	// name.
 	seen := map[string]bool{}
 	return slices.DeleteFunc(out, func(m Machine) bool {
 		was := seen[m.ID]
@@ -203,9 +203,9 @@ func withLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	return out, nil
 }
 
-// Linked searches the links for a machine, and then asks the plane. An exact match, in the links or at the
-// plane, has priority over a prefix. If the plane does not answer, a prefix is refused, because the plane
-// may know another machine with exactly that name.
+// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match, in the
+// links or at the plane, has priority over a prefix. If the plane does not answer, a prefix is refused,
+// because the plane may know another machine with exactly that name.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
 	links, err := known(ctx, c)
 	if err != nil {
@@ -257,7 +257,7 @@ func unlinked(word string, links []operator.Link, err error) error {
 		WithHint("%s", didYouMean(word, names, f.Hint))
 }
 
-// unsure returns the error for a prefix that the plane cannot confirm.
+// unsure returns the error for an abbreviated machine name that could not be checked with the plane.
 func unsure(word string, l operator.Link, several, err error) error {
 	if several != nil {
 		return several
@@ -277,8 +277,8 @@ func known(ctx context.Context, c *command.Call) ([]operator.Link, error) {
 
 func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
 
-// LinkedExactly is like Linked, but for commands that cannot be undone. It accepts no prefix of a
-// name or ID. It asks the plane about a name, because the name in a link can be outdated.
+// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names
+// are resolved by the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
 	links, err := known(ctx, c)
 	if err != nil {
@@ -375,7 +375,8 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
 }
 
-// NoMachine returns the error for a word that matches no machine. "similar" holds the plane's suggestions.
+// NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's
+// suggestions.
 func NoMachine(word string, similar []string) *fault.Error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", didYouMean(word, similar, "fleet ls lists the machines"))
 }

@@ -25,7 +25,7 @@ type lines struct {
 	out    io.Writer // receives only whole lines
 
 	mu   sync.Mutex
-	kept []byte // the start of a line, shorter than maxLine
+	kept []byte // the unfinished last line; shorter than maxLine
 	err  error
 }
 
@@ -102,7 +102,7 @@ func wholeRunes(b []byte) int {
 	return len(b)
 }
 
-// asItIs renders lines of JSON documents, which need no change.
+// asItIs is the renderer for JSON output. It appends the line unchanged.
 func asItIs(dst, line []byte) []byte { return append(dst, line...) }
 
 // prefixed returns a renderer that starts each line with the machine's label.
@@ -116,7 +116,7 @@ func prefixed(label string) func(dst, line []byte) []byte {
 	}
 }
 
-// outputs renders lines as wire.Output documents.
+// outputs returns a renderer that wraps each line in a wire.Output document.
 func outputs(m Machine, stream string) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
 		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream}
@@ -129,7 +129,7 @@ func outputs(m Machine, stream string) func(dst, line []byte) []byte {
 	}
 }
 
-// appendJSON appends a JSON Line.
+// appendJSON appends v to dst as one line of JSON.
 func appendJSON(dst []byte, v any) []byte {
 	b := bytes.NewBuffer(dst)
 	if err := command.WriteJSON(b, v, false); err != nil {
