@@ -174,7 +174,7 @@ func (r *run) waitForLock(ctx context.Context) (err error) {
 			return err
 		}
 		if !said {
-			r.Notice("connect: waiting for another install of this account on the machine")
+			r.Notice("connect: waiting for another install for this account on the machine")
 		}
 		select {
 		case <-ctx.Done():

@@ -44,7 +44,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
 	case !errors.Is(err, ErrNoPlane):
 		return nil, err
 	case url == "":
-		return nil, fault.Usagef("the pin of a plane is set, but not its URL").WithHint("set FLEET_PLANE, or add --plane URL")
+		return nil, fault.Usagef("a CA pin is set, but the plane's URL is missing").WithHint("set FLEET_PLANE, or add --plane URL")
 	}
 	if url, err = NormalURL(url); err != nil {
 		return nil, err

@@ -79,8 +79,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 		return nil, err
 	}
 	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
-	// The digest of the content leaves out these fields, because they can differ if the same order is
-	// submitted twice.
+	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
 	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
 	b, err := json.Marshal(same)
@@ -95,7 +94,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	return s, nil
 }
 
-// Lane returns the digest of the order's workspace, or "" if it has none.
+// Lane returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
 func (a Address) Lane(o *wire.Order) string {
 	if o.Workspace == "" {
 		return ""
@@ -130,7 +129,7 @@ func (a Address) seal(text, signature []byte) ([]byte, error) {
 // Key is the machine's private key for orders.
 type Key struct{ id *age.X25519Identity }
 
-// NewKey creates a key.
+// NewKey generates a key pair for encrypting orders.
 func NewKey() (*Key, error) {
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -139,16 +138,16 @@ func NewKey() (*Key, error) {
 	return &Key{id}, nil
 }
 
-// ParseKey reads the text that Key.Secret returns.
+// ParseKey parses a private key in the format produced by Key.Secret.
 func ParseKey(s secret.Text) (*Key, error) {
 	id, err := age.ParseX25519Identity(strings.TrimSpace(s.Reveal()))
 	if err != nil {
-		return nil, errors.New("the key for orders is damaged") // age's own error might contain the key
+		return nil, errors.New("the key for orders is damaged") // do not wrap err, because its text might contain the key
 	}
 	return &Key{id}, nil
 }
 
-// Secret returns the key as text for a private file.
+// Secret returns the private key in text form, for storage.
 func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
 
 // Recipient returns the public half of the key, which belongs in Address.Recipient.

@@ -5,9 +5,8 @@ import (
 	"net/netip"
 )
 
-// Loopback parses a loopback address with a port. It refuses host names, because a name server decides
-// what they mean. It also refuses unusual spellings, because other software could read them as another
-// address.
+// Loopback parses a loopback IP address and port. It rejects host names, because DNS could resolve them to any
+// address. It also rejects unusual address notations, which other software might interpret differently.
 func Loopback(addr string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(addr)
 	switch {

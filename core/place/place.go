@@ -27,13 +27,13 @@ import (
 	"strings"
 )
 
-// Scopes of an installation.
+// An installation's scope says whether the agent runs as a user service or as a system service.
 const (
 	User   = "user"
 	System = "system"
 )
 
-// Facts determine the directories of an installation. The package comment explains them.
+// Facts holds the inputs to Resolve. The package comment describes the fields.
 type Facts struct {
 	Scope     string // User or System
 	OS        string
@@ -43,25 +43,25 @@ type Facts struct {
 	DataHome  string
 	MachineID string
 	RunUser   bool
-	Data      string // in user scope, the data directory that a Survey has found, or ""
+	Data      string // user scope only: an existing data directory found by a Survey, or ""
 }
 
-// Dirs are the two absolute directories of an installation.
+// Dirs holds the absolute paths of an installation's data and runtime directories.
 type Dirs struct {
 	Data    string
 	Runtime string
 }
 
-// MaxRuntimeDir is the maximum length of a runtime directory's path. The paths of the sockets in it
-// must fit into sun_path, which has 104 bytes on darwin and 108 on linux, including the final zero
-// byte. The sockets of sessions have the longest names.
+// MaxRuntimeDir is the maximum path length for a runtime directory. It leaves room for the longest socket
+// name, that of a session. A socket path must fit into sun_path: 104 bytes on darwin and 108 on linux,
+// including the final NUL.
 const MaxRuntimeDir = 103 - len("/s_0123456789.sock")
 
-// SharedRuntime is the path prefix of a runtime directory in /tmp. Such a directory is used only if no
-// private directory has a path that is short enough. Another account can create it before agentd does.
+// SharedRuntime is the path prefix for fallback runtime directories, which are used when all private locations
+// are too long for socket paths. Because /tmp is shared, another account may create the directory first.
 const SharedRuntime = "/tmp/fleet-agent-"
 
-// Names in the data directory.
+// Names of the files and subdirectories in the data directory.
 const (
 	ServiceFile      = "service.json"
 	InstallationFile = "installation"
@@ -70,23 +70,23 @@ const (
 	LogRequestFile   = "log-request"   // the last log request that agentd answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
-	RestartingFile   = "restarting"    // in the runtime directory; written when agentd exits in order to be started again
+	RestartingFile   = "restarting"    // in the runtime directory; agentd writes it before exiting for a restart
 	LatchFile        = "latch"
-	DrainFile        = "drain" // exists while the machine starts no new sessions
+	DrainFile        = "drain" // while this file exists, the machine starts no new sessions
 	SessionsDir      = "sessions"
 	WorkspacesDir    = "workspaces"
 	VersionsDir      = "versions"
 	CurrentLink      = "current"
-	PreviousLink     = "previous" // the version that was current before
+	PreviousLink     = "previous" // symlink to the version that a rollback returns to
 	LockFile         = "lock"
 	LogDir           = "log"
 	LogFile          = "log/agentd.log"
 	FactsFile        = "facts.json"
-	HeldFile         = "held"   // a version that failed or was rolled back; it is not installed automatically
+	HeldFile         = "held"   // names a failed or rolled-back version, which automatic updates skip
 	ListenFile       = "listen" // the loopback address of the agent's API, if it has one
 )
 
-// Names in the runtime directory.
+// Names of the files in the runtime directory.
 const (
 	AgentSocket = "agent.sock"
 	MintSocket  = "mint.sock"
@@ -132,7 +132,7 @@ func Resolve(f Facts) (Dirs, error) {
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
 func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
-// userDirs adds the runtime directory to a user-scope data directory.
+// userDirs fills in d.Runtime for a user-scope installation.
 func userDirs(d Dirs, f Facts) Dirs {
 	sum := sha256.Sum256([]byte(d.Data))
 	short := hex.EncodeToString(sum[:4])

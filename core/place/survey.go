@@ -13,22 +13,23 @@ import (
 // on another host. SurveyScript collects the evidence, over SSH or on the machine, and Survey evaluates it.
 //
 // One case is ambiguous: the home is on a local disk, and its only installation is idle. A second host that
-// mounts this disk then looks like the first host after a change of ID and name. The service starts the agent
-// there (Survey.Runs), but an install needs more evidence (Survey.Own).
+// mounts this disk then looks like the first host after a change of ID and name. In that case the agent is
+// allowed to start (Survey.Runs), but the installer does not adopt the directory without more evidence
+// (Survey.Own).
 
 // These files exist only in a user-scope data directory.
 const (
-	HostFile   = "host"   // the Host that ran the agent last
-	SharedFile = "shared" // exists if another host has used the home
+	HostFile   = "host"   // records which host last ran the agent
+	SharedFile = "shared" // exists if another host has used this home directory
 )
 
-// Host identifies a host among those that share a home.
+// Host identifies one of the hosts that share a home directory.
 type Host struct {
 	Digest string // the result of MachineDigest
 	Name   string
 }
 
-// Line returns the content of HostFile.
+// Line formats h for storage in HostFile.
 func (h Host) Line() []byte { return []byte(h.Digest + " " + h.Name + "\n") }
 
 // PerHost reports whether the path looks like a user-scope data directory, as computed by Resolve.
@@ -69,7 +70,7 @@ const UnitData = `
 unit_data() { [ -r "$1" ] && sed -n 's/%%/%/g; s|^ConditionPathExists=!\(.*\)/` + LatchFile + `$|\1|p' "$1"; }
 `
 
-// HomeSurveyScript is SurveyScript with the home as an additional first argument. It also finds an
+// HomeSurveyScript is SurveyScript with the home directory as an additional first argument. It also finds an
 // installation that was made with a different XDG_DATA_HOME, by checking the default location and the
 // account's systemd units.
 const HomeSurveyScript = UnitData + `
@@ -80,17 +81,17 @@ shift
   [ ! -O "$d/installation" ] || [ "${d%/*}" -ef "${1%/*}" ] || set -- "$@" "$d"
 done` + SurveyScript
 
-// Candidate is one installation in a home.
+// Candidate is an installation found in a home directory. It may belong to this host or to another one.
 type Candidate struct {
 	Data      string
-	Last      Host // from HostFile; empty if the agent is too old to write the file
+	Last      Host // the host that last ran the agent; empty if the agent is too old to record it
 	Shared    bool // SharedFile exists
 	Network   bool // the directory is on a network file system
 	Here      bool // the agent runs on this host
 	Elsewhere bool // the agent runs on another host
 }
 
-// Survey lists the installations in a home.
+// Survey lists the installations found in a home directory.
 type Survey []Candidate
 
 // maxCandidates limits the number of installations in a Survey.
@@ -121,8 +122,8 @@ func (s Survey) Own(h Host, linked ...string) string {
 		func(c Candidate) bool { return path.Base(c.Data) == h.Digest },
 		func(c Candidate) bool { return c.Last.Digest == h.Digest },
 		func(c Candidate) bool { return named && c.Last.Name == h.Name && !c.Elsewhere },
-		// The last two rules apply only to an unshared home. In a shared home, an old agentd version starts
-		// on every host, and one SSH destination can lead to several of the hosts.
+		// The last two rules are unreliable if the home directory is shared: old agentd versions start on
+		// every host that mounts it, and one SSH destination can lead to several such hosts.
 		func(c Candidate) bool { return c.Here && len(s) == 1 && !c.Shared && !c.Network },
 		func(c Candidate) bool {
 			return slices.Contains(linked, c.Data) && len(s) == 1 && !c.Shared && !c.Elsewhere

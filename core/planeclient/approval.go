@@ -38,8 +38,8 @@ const (
 	minPoll = time.Second
 	maxPoll = time.Minute
 	maxLife = time.Hour
-	// ApprovalOvertime is how long AwaitApproval waits after the request has expired. This
-	// leaves time for the last response and for differences between clocks.
+	// ApprovalOvertime is how long AwaitApproval keeps polling after the request expires, to allow for clock
+	// skew and a late response.
 	ApprovalOvertime = 30 * time.Second
 )
 

@@ -30,8 +30,8 @@ type signer struct {
 	at     time.Time
 }
 
-// reusable is how long the client reuses one signature to transfer several machines. It is shorter than the
-// lifetime of the signed nonce.
+// reusable is how long one signature is reused when several machines are transferred to a new owner. It is
+// shorter than the lifetime of the signed nonce.
 const reusable = time.Minute
 
 // change sends a request that modifies access rights (R8). If the plane demands a signature, the request is
@@ -61,8 +61,8 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 	s := c.signer
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The two paths differ only for a machine transfer. The signed path then omits the machine ID, so one
-	// signature is valid for several transfers.
+	// When a machine changes owner, the signed path omits the machine ID, so one signature can cover several
+	// machines. For all other changes, the signed path equals the request path.
 	if what.Path != path && what == s.of && (s.touch || !touch) && time.Since(s.at) < reusable {
 		return s.header, nil
 	}

@@ -50,7 +50,7 @@ const (
 	requestFor = time.Minute
 	listFor    = 10 * time.Minute
 
-	maxAnswer  = 4 << 20  // bytes
+	maxAnswer  = 4 << 20  // size limit for a successful response, in bytes
 	maxRefusal = 64 << 10 // size limit for an error response, in bytes
 )
 
@@ -61,9 +61,9 @@ type Options struct {
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
 	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
 	Automation bool
-	Gate       secret.Text // the gate token, for a machine that enrolls; can be empty
-	// If Context comes from Connections.With, the client uses the shared connections. Context has no other
-	// purpose and can be nil.
+	Gate       secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
+	// cancellation.
 	Context context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
@@ -76,7 +76,7 @@ type Client struct {
 	auto  bool // the token comes from a token file (Options.Automation)
 	gate  secret.Text
 	http  *http.Client
-	kept  bool // other clients use the same connections (see Connections)
+	kept  bool // the HTTP transport is shared with other clients (see Connections)
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -171,8 +171,8 @@ func (c *Client) do(ctx context.Context, method, path string, in, out any) error
 	return c.checkComplete(out)
 }
 
-// readEnd reads the few bytes that follow the JSON document of a response. net/http keeps the
-// connection for the next request only if the response was read to its end.
+// readEnd drains any bytes after the JSON document, because net/http reuses a connection only if the response
+// body was read to EOF.
 func readEnd(body io.Reader) { io.CopyN(io.Discard, body, 64) }
 
 // ask is like do, but returns the response as a T.
@@ -310,8 +310,8 @@ func (c *Client) unreachable(err error) error {
 	return e
 }
 
-// notAPlane returns the error for a response that does not come from a plane: the page of
-// a captive portal, the error of a proxy, or a redirect.
+// notAPlane returns the error for a response that does not come from a plane, such as a captive portal page, a
+// proxy error or a redirect.
 func (c *Client) notAPlane(resp *http.Response) error {
 	what := resp.Header.Get("Content-Type")
 	if what == "" {

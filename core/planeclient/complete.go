@@ -20,11 +20,11 @@ func complete(out any) bool {
 		return a.Schema == wire.SchemaWhoami && a.Name != ""
 	case *wire.AdmitAnswer:
 		return wire.IsMachineID(a.Machine) && a.Status != ""
-	case *wire.Machine: // the ID and the name must be safe, because people copy them from hints into their shell
+	case *wire.Machine: // validate the ID and name, because they end up in hints that people paste into a shell
 		return wire.IsMachineID(a.ID) && !strings.HasPrefix(a.Name, "-")
 	case *wire.Machines:
 		return a.Schema == wire.SchemaMachines
-	case *wire.OrderRecord: // the ID must be safe, because people copy it from hints into their shell
+	case *wire.OrderRecord: // validate the ID, because it ends up in hints that people paste into a shell
 		return wire.IsOrderID(a.ID) && wire.IsMachineID(a.Machine) && a.State != ""
 	case *wire.Words:
 		return a.Schema == wire.SchemaWords

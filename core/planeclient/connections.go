@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// maxConnections limits how many planes Connections remembers.
+// maxConnections is the maximum number of planes in a Connections pool.
 const maxConnections = 16
 
 // Connections is a pool of connections to planes, for use by a process that runs many commands. Two clients
@@ -19,12 +19,12 @@ const maxConnections = 16
 // zero value is ready to use.
 type Connections struct {
 	mu sync.Mutex
-	by map[string]*http.Transport // the key is the URL and the root certificates
+	by map[string]*http.Transport // keyed by plane URL and root certificates
 }
 
 type connectionsKey struct{}
 
-// With returns a context for commands whose clients share the connections (see Options.Context).
+// With returns a context that carries this pool. Pass it as Options.Context to make a client use the pool.
 func (k *Connections) With(ctx context.Context) context.Context {
 	return context.WithValue(ctx, connectionsKey{}, k)
 }
@@ -45,7 +45,7 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	if t := k.by[key]; t != nil {
 		return t, true
 	}
-	if len(k.by) >= maxConnections { // start over: most entries are stale, and the rest are recreated on demand
+	if len(k.by) >= maxConnections { // empty the pool: most entries are stale, and the rest are recreated on demand
 		for _, t := range k.by {
 			t.CloseIdleConnections()
 		}
@@ -76,7 +76,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	var reused atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { reused.Store(i.Reused) }}
 	results := make(chan result)
-	try := func(req *http.Request) { // returns at the latest when the caller cancels the request's context
+	try := func(req *http.Request) { // cannot outlive the request's context
 		resp, err := c.http.Do(req)
 		select {
 		case results <- result{resp, err}:
@@ -94,7 +94,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 			return nil, req.Context().Err()
 		case <-late:
 			if reused.Load() {
-				c.http.CloseIdleConnections() // the network has probably dropped these too
+				c.http.CloseIdleConnections() // the other idle connections are probably dead too
 				running++
 				go try(req.Clone(req.Context()))
 			}
@@ -106,6 +106,6 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// personProtocols is sent in the TLS handshake (ALPN). Machines name no protocol, so an overloaded plane can
-// serve people first (R19).
+// personProtocols is the ALPN list for the TLS handshake. Machines send no ALPN list, so an overloaded plane
+// uses it to recognize people and serve them first (R19).
 var personProtocols = []string{"http/1.1"}

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Deleter batches concurrent Delete calls into one request. It never sends a machine ID after the
-// corresponding call has returned. All calls must use the same context.
+// Deleter batches concurrent Delete calls into one request. Once a Delete call has returned, no later request
+// includes its machine. All calls must use the same context.
 type Deleter struct {
 	client  *Client
 	alone   chan struct{} // semaphore that limits concurrent single-machine requests
@@ -30,7 +30,7 @@ type deletions struct {
 // Deleter returns a Deleter for one command.
 func (c *Client) Deleter() *Deleter { return &Deleter{client: c, alone: make(chan struct{}, 16)} }
 
-// Delete is like Client.Delete.
+// Delete deletes a machine like Client.Delete, but may share one request with concurrent calls.
 func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
 	d.mu.Lock()
 	if d.open == nil || len(d.open.ids) == wire.MaxDeletions {

@@ -23,7 +23,7 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	if err != nil {
 		return a, err
 	}
-	// People open this URL and copy this code into a command line.
+	// Do not trust the plane's URL and code: people will open the URL and paste the code into a shell.
 	a.URL = c.own(a.URL)
 	code, ok := wire.NormalCode(a.Code)
 	if !ok {
@@ -33,8 +33,7 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	return a, nil
 }
 
-// longestPage is the maximum length in bytes of the path and query in a URL that the plane sends. fleet shows
-// the URL as a QR code, which has limited capacity.
+// longestPage limits the path and query of a plane-supplied URL, in bytes, so that the URL fits in a QR code.
 const longestPage = 1024
 
 // own rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane

@@ -35,7 +35,7 @@ func (c *Client) Places(ctx context.Context, f wire.MachineFilter) (all []wire.M
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
-		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // see quickjson.Decode
+		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // clone the strings, so that they do not keep the whole JSON row in memory
 		return kept(memory, selectFewer)
 	})
 	return all, err
@@ -79,19 +79,20 @@ func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(w
 	})
 }
 
-// sortMemory is how many bytes may be used to sort an older plane's list.
+// sortMemory is the memory limit, in bytes, for sorting machines locally when the plane is too old to sort
+// them.
 const sortMemory = 256 << 20
 
-// machinePage is the outcome of one request.
+// machinePage is one fetched page of the machine list.
 type machinePage struct {
 	wire.Machines
-	memory int // in bytes
+	memory int // approximate size of the page in memory, in bytes
 	took   time.Duration
 	err    error
 }
 
-// eachPage fetches the next page while each() handles the current one. No request waits for each(),
-// so a person can read the output as slowly as they like.
+// eachPage fetches the next page while each() handles the current one. A slow each(), such as one that writes
+// to a pager, cannot make a request time out.
 func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
 	var ahead sync.WaitGroup
 	defer ahead.Wait()

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Admit admits a machine.
+// Admit registers a machine with the plane.
 func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	return ask[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
 }
@@ -26,7 +26,7 @@ func (c *Client) askMachine(ctx context.Context, method, id, action string, in a
 
 func (c *Client) checkMachine(asked, got string, err error) error {
 	var gone *DeletedError
-	if errors.As(err, &gone) { // check this ID too, because fleet removes its link to a deleted machine
+	if errors.As(err, &gone) { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
 		got = gone.Deleted.Machine
 	}
 	if (err == nil || gone != nil) && got != asked {
@@ -51,8 +51,8 @@ func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wir
 	return c.askMachine(ctx, "POST", id, "/labels", r)
 }
 
-// Ask stores a request on the plane. The machine gets it in the response to its next check. kind is
-// one of the wire.Request constants.
+// Ask queues a request for a machine. The plane delivers it at the machine's next check. `kind` is one of the
+// wire.Request constants.
 func (c *Client) Ask(ctx context.Context, id, kind string) (wire.Machine, error) {
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
 }
@@ -82,7 +82,7 @@ func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, erro
 	return a, c.checkMachine(id, a.Machine, err)
 }
 
-// Transfer gives a machine to another person.
+// Transfer changes a machine's owner.
 func (c *Client) Transfer(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
 	m, err := askChange[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
 	return m, c.checkMachine(id, m.ID, err)

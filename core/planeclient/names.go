@@ -15,8 +15,8 @@ func (c *Client) Names(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.words(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
 }
 
-// Labels is like Names for labels. If prefix contains "=", the words have the form KEY=VALUE.
-// Otherwise, they are keys.
+// Labels returns the label keys that start with prefix. If prefix contains "=", it returns KEY=VALUE pairs
+// instead. The same limits apply as for Names.
 func (c *Client) Labels(ctx context.Context, prefix string) (wire.Words, error) {
 	return c.words(ctx, wire.PathLabels, prefix, func(word string) bool {
 		key, value, _ := strings.Cut(word, "=")
@@ -30,9 +30,9 @@ func (c *Client) words(ctx context.Context, path, prefix string, valid func(stri
 	return w, err
 }
 
-// Resolve maps words to machines. A word can be an ID, a name or a name prefix, and is left out unless it
-// matches exactly one machine. Each request carries up to wire.MaxResolve words. Older planes answer with
-// wire.CodeNotFound.
+// Resolve looks up many machines at once. Each word is an ID, a name or a name prefix. The result contains
+// only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolve words.
+// Older planes answer with wire.CodeNotFound.
 func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 
 func personPath(name string) string { return wire.PathPersons + "/" + url.PathEscape(name) }
 
-// Persons lists persons and open invitations.
+// Persons lists the plane's users and pending invitations.
 func (c *Client) Persons(ctx context.Context) (wire.Persons, error) {
 	return ask[wire.Persons](ctx, c, "GET", wire.PathPersons, nil)
 }
@@ -20,7 +20,7 @@ func (c *Client) Person(ctx context.Context, name string) (wire.Person, error) {
 	return ask[wire.Person](ctx, c, "GET", personPath(name), nil)
 }
 
-// Invite invites a person. Only an owner is allowed to do this.
+// Invite creates an invitation for a new person. The caller must be an owner of the plane.
 func (c *Client) Invite(ctx context.Context, r wire.PersonRequest) (wire.PersonInvited, error) {
 	return askChange[wire.PersonInvited](ctx, c, "POST", wire.PathPersons, r)
 }
@@ -46,7 +46,7 @@ func (c *Client) RemovePerson(ctx context.Context, name string) (wire.PersonChan
 	return askChange[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)
 }
 
-// AddKey adds a key to a person. The key has the format of authorized_keys.
+// AddKey registers an SSH public key, in authorized_keys format, for a person.
 func (c *Client) AddKey(ctx context.Context, name, key string) (wire.PersonChanged, error) {
 	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/keys", wire.KeyRequest{PublicKey: key})
 }

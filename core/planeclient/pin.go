@@ -34,9 +34,9 @@ func ParsePin(s string) ([sha256.Size]byte, error) {
 	return pin, nil
 }
 
-// VerifyPin connects to a plane for the first time, when only the pin of its root certificate
-// is known. The plane must present that root in its chain. VerifyPin then verifies the chain
-// and the URL's host with that root alone. It returns the root in PEM, for later connections.
+// VerifyPin makes first contact with a plane, trusting only the pin (hash) of its root key. The plane's
+// certificate chain must include the pinned root, verify against it, and be valid for the URL's host.
+// VerifyPin returns the root certificate as PEM, for later connections.
 func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
 	return VerifyPinVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
 }
@@ -76,7 +76,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		},
 	}, "")
 	defer t.CloseIdleConnections()
-	resp, err := t.RoundTrip(req) // only the handshake matters, so every status is fine
+	resp, err := t.RoundTrip(req) // only the TLS handshake matters; the HTTP status is ignored
 	if err != nil {
 		var f *fault.Error
 		if errors.As(err, &f) {

@@ -89,7 +89,7 @@ func decodeNext[T any](in *values, v *T) error {
 	return quickjson.Decode(text, v)
 }
 
-// fieldName reads the name of a field and the colon.
+// fieldName reads a JSON object key and the colon after it.
 func fieldName(in *values) (name string, err error) {
 	if err := decodeNext(in, &name); err != nil {
 		return "", err

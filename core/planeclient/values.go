@@ -11,8 +11,7 @@ var (
 	errSyntax  = errors.New("malformed JSON")
 )
 
-// values splits a stream of JSON into values. It only finds where a value ends, so the caller must
-// decode each value to know that it is valid.
+// values splits a JSON stream into values. It finds their boundaries but does not validate them.
 type values struct {
 	r     *bufio.Reader
 	value []byte

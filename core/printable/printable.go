@@ -43,16 +43,16 @@ func harmless[T string | []byte](s T, lines bool) bool {
 	return true
 }
 
-// hidden reports whether a terminal executes a character or shows nothing for it. This includes
-// control characters, marks that change the direction of text, and characters without a width.
+// hidden reports whether r is a control character or is invisible, such as a bidirectional mark or a
+// zero-width character.
 func hidden(r rune) bool {
 	return r < ' ' || r >= 0x7f && r < 0xa0 ||
 		r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point))
 }
 
 // appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If "lines" is true, line
-// breaks and tabs stay as they are. The escapes are valid in JSON, except those for C0 controls and invalid
-// UTF-8. A JSON document contains neither of these.
+// breaks and tabs stay as they are. Valid JSON stays valid, because non-JSON escapes are used only for C0
+// controls and invalid UTF-8, which JSON strings cannot contain.
 func appendEscaped(dst []byte, s string, lines bool) []byte {
 	for i := 0; i < len(s); {
 		r, n := utf8.DecodeRuneInString(s[i:])
@@ -80,10 +80,9 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 	return dst
 }
 
-// Lines returns a writer for multi-line text from another computer or program, and for JSON. Line breaks
-// and tabs stay as they are. All other control characters and invisible characters are escaped. If a write
-// ends in the middle of a character or of a line break, the writer prints that part with the next write. It
-// is safe for concurrent use.
+// Lines returns a writer for multi-line text from another computer or program, and for JSON. Line breaks and
+// tabs stay as they are. All other control characters and invisible characters are escaped. An incomplete
+// UTF-8 sequence or CRLF is held back until the next write. The writer is safe for concurrent use.
 func Lines(w io.Writer) io.Writer { return &lineWriter{w: w} }
 
 type lineWriter struct {

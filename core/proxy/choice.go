@@ -2,13 +2,13 @@ package proxy
 
 import "fleet.example/fleet/core/secret"
 
-// A person can give these words instead of a URL.
+// These keywords are accepted in place of a proxy URL.
 const (
 	Off   = "off"   // connect directly
 	Login = "login" // use the proxy variables from the account's login environment
 )
 
-// Choice is the setting that a person asks for. The zero value means that no choice was made.
+// Choice is the proxy configuration that a person has requested. The zero value means no preference.
 type Choice struct {
 	Value   secret.Text // a URL, Off or Login
 	NoProxy *string     // if nil, NO_PROXY from the login environment is used

@@ -20,7 +20,7 @@ type file struct {
 	Chosen  bool   `json:"chosen"`
 }
 
-// Load returns the setting in a data directory, or nil if there is none.
+// Load reads the proxy setting from the agent's data directory. It returns nil if none is stored.
 func Load(data string) (*Setting, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, File), 16*MaxText)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +38,7 @@ func Load(data string) (*Setting, error) {
 	return s, nil
 }
 
-// Store replaces the setting in a data directory.
+// Store writes the proxy setting to the agent's data directory, replacing any previous one.
 func (s Setting) Store(data string) error {
 	b, err := json.Marshal(file{s.URL.Reveal(), s.NoProxy, s.Chosen})
 	if err == nil {

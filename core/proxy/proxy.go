@@ -9,7 +9,7 @@
 //   - No error names the proxy or quotes its response, because agentd's errors reach the plane in blockers
 //     and logs (R18).
 //
-// The package must not know credentials, or what the requests mean.
+// The package knows nothing about machine credentials or the content of requests.
 package proxy
 
 import (
@@ -28,7 +28,7 @@ import (
 // MaxText is the maximum length in bytes of a proxy URL or a NO_PROXY list.
 const MaxText = 32 << 10
 
-// Setting says how a program reaches the plane. The zero value means a direct connection.
+// Setting is the proxy configuration for connections to the plane. The zero value means a direct connection.
 type Setting struct {
 	URL     secret.Text
 	NoProxy string // the hosts that are reached directly, as in NO_PROXY

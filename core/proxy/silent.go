@@ -15,7 +15,7 @@ var errSilent = errors.New("the proxy accepted the connection, but did not answe
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// impatient applies answerTimeout to the connections that dial makes to the proxy's address.
+// impatient wraps dial() so that connections to the proxy fail if it sends nothing within answerTimeout.
 func impatient(dial dialFunc, address string) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)

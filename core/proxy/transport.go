@@ -16,9 +16,9 @@ import (
 
 const handshakeTimeout = 10 * time.Second
 
-// Apply makes t use the setting, and returns t. t must have a DialContext. An https:// proxy is
-// verified against the system's roots and planeRoots (PEM). If a request fails, call Failure to find
-// out whether the proxy was the cause.
+// Apply configures t with this proxy setting, and returns t. t must have a DialContext. An https:// proxy is
+// verified against the system's roots and planeRoots (PEM). If a request fails, call Failure to find out
+// whether the proxy was the cause.
 func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	if s.URL.Empty() {
 		return t
@@ -91,7 +91,7 @@ func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net
 	return secure, nil
 }
 
-// refusal is the HTTP status with which a proxy refused a tunnel.
+// refusal is the error for a rejected CONNECT request. Its value is the proxy's HTTP status code.
 type refusal int
 
 func (r refusal) Error() string {
@@ -101,9 +101,8 @@ func (r refusal) Error() string {
 	return fmt.Sprintf("the proxy did not connect to the plane (status %d)", int(r))
 }
 
-// Failure explains the error of a request that failed at the proxy. It returns nil for other errors.
-// The result wraps no cause, so that callers cannot mistake a bad proxy certificate for a bad plane
-// certificate.
+// Failure returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap
+// err, so that callers cannot mistake a bad proxy certificate for a bad plane certificate.
 func Failure(err error) error {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r

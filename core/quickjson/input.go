@@ -6,14 +6,14 @@ import (
 	"unicode/utf8"
 )
 
-// input is a document and a position in it.
+// input is a JSON document with a read position.
 type input struct {
 	data []byte
 	text string // a copy of data; decoded strings are substrings of this copy
 	at   int
 }
 
-// take skips s if s comes next.
+// take consumes s if the remaining input starts with it, and reports whether it did.
 func (in *input) take(s string) bool {
 	ok := strings.HasPrefix(in.text[in.at:], s)
 	if ok {
@@ -30,7 +30,7 @@ func (in *input) takeByte(c byte) bool {
 	return ok
 }
 
-// list reads elements between two brackets, with commas between the elements.
+// list parses a JSON array or object, calling element() for each member.
 func (in *input) list(open, end byte, element func() bool) bool {
 	if !in.takeByte(open) {
 		return false

@@ -5,7 +5,7 @@
 // input, Decode starts over with json.Unmarshal, so encoding/json handles all errors and unusual cases.
 // FuzzDecode compares the two decoders.
 //
-// The package must not know what the documents mean.
+// The package is generic: it must not depend on fleet's document types.
 package quickjson
 
 import (

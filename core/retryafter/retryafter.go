@@ -1,7 +1,7 @@
 // Package retryafter reads the HTTP header Retry-After (RFC 9110, section 10.2.3). The plane sends
 // seconds, but a proxy in front of it can send a date.
 //
-// The package must not know which requests are retried.
+// Whether to retry a request is up to the caller.
 package retryafter
 
 import (

@@ -21,8 +21,8 @@ import (
 // Redacted is printed instead of a secret.
 const Redacted = "[secret]"
 
-// Text is a secret as text. The zero value is empty. Compare secrets by their Digest with Match,
-// because == does not take constant time.
+// Text holds a secret string. The zero value is empty. To compare secrets, pass their digests to Match,
+// because == is not constant-time.
 type Text struct{ s string }
 
 // New returns a new secret: the prefix and 256 random bits as 43 characters of unpadded
@@ -33,8 +33,8 @@ func New(prefix string) Text {
 	return Text{prefix + base64.RawURLEncoding.EncodeToString(b[:])}
 }
 
-// Of returns s as a secret, without surrounding white space. A secret from a file often ends
-// with a line break.
+// Of wraps s as a secret. It trims surrounding white space, because secrets read from files often end in a
+// newline.
 func Of(s string) Text { return Text{strings.TrimSpace(s)} }
 
 // Reveal returns the secret itself.
@@ -76,8 +76,8 @@ func ParseDigest(s string) (Digest, error) {
 // Hex returns the digest as 64 lower-case hexadecimal digits.
 func (d Digest) Hex() string { return hex.EncodeToString(d[:]) }
 
-// String returns the first four bytes of the digest. They distinguish digests in a message, but do
-// not reveal the whole digest.
+// String returns the first four bytes in hex: enough to tell digests apart in messages without disclosing
+// them.
 func (d Digest) String() string { return "sha256:" + hex.EncodeToString(d[:4]) + "…" }
 
 // IsZero reports whether the digest was never set.

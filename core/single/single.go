@@ -1,6 +1,6 @@
-// Package single starts a program on one processor. Importing it is enough. A command that ends
-// after a few milliseconds gains nothing from more processors, but starting a thread for each of
-// them is a large part of its run time. A command that takes longer calls Widen.
+// Package single sets GOMAXPROCS to 1 as a side effect of being imported. A command that ends after a few
+// milliseconds gains nothing from more processors, but starting a thread for each of them is a large part of
+// its run time. A command that takes longer calls Widen.
 //
 // The package imports only the runtime, so that its init runs before almost all others.
 package single

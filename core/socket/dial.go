@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// ErrForeign is in the error chain if another account serves a private socket, or could do so.
+// ErrForeign means that a supposedly private socket is, or could be, controlled by another account.
 var ErrForeign = errors.New("another account can read what is sent there")
 
 // CheckServer returns an error unless the process that listens at the other end runs as one of the
@@ -49,8 +49,8 @@ func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
 	return c, nil
 }
 
-// privateDir returns the account that owns the directory. It returns an error if another account
-// can enter it.
+// privateDir returns the user ID of the directory's owner. It fails if other accounts can access the
+// directory.
 func privateDir(dir string) (owner int, err error) {
 	st, err := os.Lstat(dir)
 	if err != nil {

@@ -8,11 +8,10 @@ import (
 	"os"
 )
 
-// ListenPrivate listens on a UNIX socket with mode 0600. The caller must make sure that no other
-// account can enter the directory of the socket, because the socket gets this mode only after it is
-// created. ListenPrivate replaces a socket that exists at the path. The caller must therefore also make
-// sure that no other process still listens there. If another kind of file exists there, ListenPrivate
-// leaves it unchanged and returns an error. Closing the listener removes the socket.
+// ListenPrivate listens on a UNIX socket with mode 0600. The socket's directory must be private, because the
+// mode is set only after the socket is created. An existing socket is replaced, so the caller must ensure that
+// it is no longer in use. Any other kind of file at the path is an error. Closing the listener removes the
+// socket.
 func ListenPrivate(path string) (*net.UnixListener, error) {
 	if st, err := os.Lstat(path); err == nil && st.Mode()&fs.ModeSocket == 0 {
 		return nil, fmt.Errorf("cannot listen on %s: the file exists and is not a socket", path)

@@ -11,9 +11,9 @@ import (
 	"os"
 )
 
-// OwnPeer reports whether the process at the other end runs as this account or as root. Servers use
-// it to protect a private socket in addition to the file mode. If the kernel does not report the
-// account, the result is false.
+// OwnPeer reports whether the process at the other end runs as this account or as root. Servers use this check
+// as a second defense, after the socket's file permissions. If the kernel does not report the account, the
+// result is false.
 func OwnPeer(c *net.UnixConn) bool {
 	uid, err := PeerUID(c)
 	return err == nil && (uid == os.Getuid() || uid == 0)

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PeerUID returns the account of the process that connected (SO_PEERCRED).
+// PeerUID returns the user ID of the process at the other end (SO_PEERCRED).
 func PeerUID(c *net.UnixConn) (int, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
-		return -1, fmt.Errorf("cannot find out the account of the other process: %w", err)
+		return -1, fmt.Errorf("cannot get the user ID of the socket's peer: %w", err)
 	}
 	var cred *unix.Ucred
 	var inner error
@@ -20,7 +20,7 @@ func PeerUID(c *net.UnixConn) (int, error) {
 		err = inner
 	}
 	if err != nil {
-		return -1, fmt.Errorf("cannot find out the account of the other process: %w", err)
+		return -1, fmt.Errorf("cannot get the user ID of the socket's peer: %w", err)
 	}
 	return int(cred.Uid), nil
 }

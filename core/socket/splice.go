@@ -7,9 +7,8 @@ import (
 	"sync"
 )
 
-// Splice copies in both directions until both have ended. When one connection stops
-// sending, Splice closes the sending direction of the other connection. An error in one
-// direction ends both connections. The caller still has to close them.
+// Splice copies data between a and b until both directions are finished. EOF from one connection half-closes
+// the other. An error stops both directions. The caller must still close both connections.
 func Splice(a, b net.Conn) {
 	var wg sync.WaitGroup
 	wg.Go(func() { spliceOne(a, b) })

@@ -31,14 +31,14 @@ type AgentSocket struct {
 	notef   func(string, ...any)
 
 	mu     sync.Mutex
-	bridge bool // every stream needs a bridge, for example because the server refuses channels to agentd's sockets
+	bridge bool // always use the bridge program, for example because the server forbids socket forwarding
 }
 
 // NewAgentSocket returns an AgentSocket for the installation that d describes. "machine" is the name to use
 // in error hints, and can be empty.
 func NewAgentSocket(c *Conn, d place.Dirs, machine string, notef func(string, ...any)) *AgentSocket {
-	// In /tmp, another account can create the directory while agentd is not running. The SSH server
-	// does not check who serves a socket, but the bridge does.
+	// Always use the bridge program for sockets in /tmp, where another account could create the directory
+	// while agentd is down. Unlike the SSH server, the bridge verifies who is listening on the socket.
 	return &AgentSocket{conn: c, dirs: d, machine: machine, notef: notef, bridge: strings.HasPrefix(d.Runtime, place.SharedRuntime)}
 }
 
@@ -50,8 +50,8 @@ func (a *AgentSocket) Dial(ctx context.Context) (net.Conn, error) {
 	return a.dial(ctx, place.AgentSocket)
 }
 
-// DialChannel is like Dial, but if the server refuses the channel, it only returns the error. It
-// does not find out why the server refused, and does not use a bridge program instead.
+// DialChannel is like Dial, but tries only a direct SSH channel. If the server refuses the channel,
+// DialChannel neither diagnoses the cause nor falls back to the bridge program.
 func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
 	return a.conn.DialUnix(ctx, path.Join(a.dirs.Runtime, place.AgentSocket))
 }
@@ -98,9 +98,9 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	return a.dialBridge(ctx, socket)
 }
 
-// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory that is
-// in /tmp and belongs to another account, because older bridge programs do not check the owner. It reports a
-// latch only if the socket is missing, or if the server has refused a channel to the socket ($4 is
+// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory that is in
+// /tmp and belongs to another account, because older bridge programs do not check the owner. It reports the
+// agent as stopped only if the socket is missing, or if the server has refused a channel to the socket ($4 is
 // "refused").
 const socketScript = `(
 d=${2%/*}
@@ -173,7 +173,7 @@ func (a *AgentSocket) socketError(status int) error {
 	case 4:
 		return AgentStopped(a.conn, a.machine)
 	case 6:
-		return fault.New(fault.Refused, "foreign_socket", "another account created the directory of the agent's socket at %s: %s", a.conn.Config, a.dirs.Runtime).
+		return fault.New(fault.Refused, "foreign_socket", "another account created the agent's socket directory at %s: %s", a.conn.Config, a.dirs.Runtime).
 			WithHint("remove the directory as root, and start the agent")
 	default:
 		return a.down()
@@ -213,7 +213,7 @@ func (a *AgentSocket) MintAndIdentify(ctx context.Context) (secret.Text, *wire.I
 	return secret.Of(minted.Token), &id, err
 }
 
-// call is a request on mint.sock.
+// call is one request to mint.sock, the agentd socket that issues API tokens.
 type call struct {
 	method, path string
 	in, out      any
@@ -222,7 +222,7 @@ type call struct {
 // maxMint is the maximum length of an answer on mint.sock, in bytes.
 const maxMint = 64 << 10
 
-// askMint sends requests on mint.sock, and then reads the answers.
+// askMint pipelines requests to agentd's token socket: it sends them all before it reads the responses.
 func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()

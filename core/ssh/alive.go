@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// arrivals is a connection that signals when bytes arrive.
+// arrivals wraps a connection to notify waiters of incoming data.
 type arrivals struct {
 	net.Conn
 	mu   sync.Mutex
@@ -26,8 +26,8 @@ func (a *arrivals) Write(b []byte) (int, error) {
 	return a.Conn.Write(b)
 }
 
-// Uploading reports whether the connection has carried an upload in the last minute. On a slow
-// network, a keepalive can still be waiting behind that data.
+// Uploading reports whether the connection has carried an upload in the last minute. If so, keepalives may be
+// delayed, because they queue behind the uploaded data.
 func (c *Conn) Uploading() bool {
 	c.arrivals.mu.Lock()
 	defer c.arrivals.mu.Unlock()
@@ -57,7 +57,7 @@ func (c *Conn) NextArrival() <-chan struct{} {
 	return a.next
 }
 
-// Ping calls CheckAlive with the time limit of the regular keepalives.
+// Ping sends a keepalive now, using the usual keepalive timeout (see CheckAlive).
 func (c *Conn) Ping() {
 	_, timeout := keepaliveTimes(c.Config)
 	c.CheckAlive(timeout)

@@ -20,15 +20,15 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-// maxKeys is the maximum number of keys that are offered. OpenSSH's server hangs up after six
-// by default, so the configured keys come first.
+// maxKeys is the maximum number of keys to offer in one login. Explicitly configured keys are offered first,
+// because by default sshd disconnects after six failed attempts.
 const maxKeys = 12
 
-// AgentTimeout is how long the ssh-agent can take to list its keys. It leaves time to unlock a password
-// manager, and to log in with a key file afterwards.
+// AgentTimeout is how long to wait for the ssh-agent to list its keys. It is long enough to unlock a password
+// manager, yet short enough that the login can still fall back to a key file.
 const AgentTimeout = 15 * time.Second
 
-// auth finds the keys for logins to one destination.
+// auth collects the SSH keys to offer when logging in to one destination.
 type auth struct {
 	config *sshconfig.Config
 	notef  func(string, ...any)
@@ -41,9 +41,9 @@ type auth struct {
 	agent     agent.ExtendedAgent
 	files     map[string]keyFile
 	encrypted []string // key files with a passphrase
-	unused    []string // the reasons why other key files cannot be used
+	unused    []string // why each skipped key file was unusable
 	agentErr  error
-	offered   []string // the file or the fingerprint of each key
+	offered   []string // the path or fingerprint of each offered key
 }
 
 func (a *auth) close() {
@@ -67,7 +67,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.files = map[string]keyFile{}
-	defer clear(a.files) // the text of private keys must not live as long as the connection
+	defer clear(a.files) // do not keep the key files in memory for the life of the connection
 	held, err := a.held()
 	if err != nil {
 		a.agentErr = err
@@ -175,13 +175,14 @@ func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.
 	return keys, err
 }
 
-// keyFile is the result of reading a file.
+// keyFile caches the result of reading a key file.
 type keyFile struct {
 	text []byte
 	err  error
 }
 
-// read reads each file only once, because the file can be a pipe.
+// read returns a key file's content. It caches the result, because the file may be a pipe that can be read
+// only once.
 func (a *auth) read(path string) ([]byte, error) {
 	f, ok := a.files[path]
 	if !ok {
@@ -227,8 +228,8 @@ func (a *auth) file(path string, held []ssh.Signer) ssh.Signer {
 		a.skip("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
-	// As in ssh, the mode matters only for the account's own files. A mounted secret belongs to another
-	// account, and is readable through its group.
+	// Like OpenSSH, check permissions only on files that this account owns. This allows a secret mounted into
+	// a container, which typically has another owner and is group-readable.
 	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
 		a.skip("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
@@ -312,8 +313,8 @@ func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
 	return append(out, keys...)
 }
 
-// hint returns what a person can do about a refused login. The parameter keyRefused is true if
-// the server accepts public keys, but refused all that were offered.
+// hint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
+// keys, but refused all that were offered.
 func (a *auth) hint(keyRefused bool) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 // would be two system calls per 32 KiB.
 const readAhead = 128 << 10
 
-// buffered returns a connection that reads with few system calls.
+// buffered adds a read buffer to c, to reduce the number of system calls.
 func buffered(c net.Conn) net.Conn { return &bufferedConn{c, bufio.NewReaderSize(c, readAhead)} }
 
 type bufferedConn struct {

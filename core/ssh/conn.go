@@ -31,7 +31,7 @@ type Params struct {
 	// Chain names the jump hosts that lead to this host, as in hostkey.Place. It is empty for a
 	// direct connection.
 	Chain string
-	// Args are the arguments of a `fleet trust` command for the host.
+	// Args holds the arguments that identify this host in a suggested `fleet trust` command.
 	Args []string
 	// DialTimeout is the time limit for the Dialer. If it is 0, the configured ConnectTimeout applies, or 20
 	// seconds by default.
@@ -122,7 +122,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, err
 	}
 	defer peer.Close()
-	defer context.AfterFunc(ctx, peer.Close)() // ends a wait for the ssh-agent
+	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
 	c.peer, peer.search, peer.Args = peer, p.search, p.Args
 	login := &sshlogin.Login{Signers: peer.Keys}
 	var keyErr error
@@ -182,7 +182,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		// A lost jump host or a canceled context also looks like a hang-up, so rule those out before blaming
 		// the server.
 		if hungUp := identified.HungUp(err); hungUp != nil && c.Lost() == nil && ctx.Err() == nil {
-			err = fault.New(fault.Unreachable, "hung_up", "the SSH server of %s accepts no login: %w", c.Config, hungUp).WithHint("%s", sshlogin.HungUpHint)
+			err = fault.New(fault.Unreachable, "hung_up", "the SSH server of %s is not accepting logins: %w", c.Config, hungUp).WithHint("%s", sshlogin.HungUpHint)
 		}
 		return nil, err
 	}
@@ -258,7 +258,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	return unreachable(c.Config, why)
 }
 
-// explain turns the error of a failed handshake into one with an exit code and a hint.
+// explain adds an exit code and a hint to a handshake error.
 func (c *Conn) explain(err error) error {
 	text := strings.TrimPrefix(err.Error(), "ssh: handshake failed: ")
 	switch {
@@ -297,8 +297,7 @@ func (c *Conn) Lost() error {
 	return nil
 }
 
-// keepalive sends keepalives, one at a time, and closes the connection if an answer is
-// late.
+// keepalive periodically pings the server, and closes the connection if a ping times out.
 func (c *Conn) keepalive() {
 	every, timeout := keepaliveTimes(c.Config)
 	tick := time.NewTicker(every)
@@ -362,7 +361,7 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		_, timeout := keepaliveTimes(c.Config)
-		if errors.Is(context.Cause(ctx), fault.ErrSignal) { // no other command needs the connection
+		if errors.Is(context.Cause(ctx), fault.ErrSignal) { // the process is exiting, so the connection can be closed sooner
 			timeout = min(timeout, signalTimeout)
 		}
 		timer := time.NewTimer(timeout)

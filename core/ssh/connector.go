@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Connector connects to destinations and asks for the confirmation of new host keys.
+// Connector opens SSH connections, and asks the person to confirm unknown host keys.
 type Connector struct {
 	Resolver sshconfig.Resolver
 	Pins     *hostkey.Store
-	// Transport starts a transport plugin. The plugin calls the methods of th.
+	// Transport starts the named transport plugin. "th" serves the plugin's callbacks.
 	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
-	// Ask asks the person whether a host key is correct. It is nil if there is nobody to ask.
+	// Ask asks the person whether a host key is correct. It is nil in non-interactive runs.
 	Ask func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
 	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
@@ -46,7 +46,7 @@ type Confirmation struct {
 	// hints suggest `fleet trust` instead.
 	Command []string
 
-	keyOnly bool // see Connector.HostKey
+	keyOnly bool // only fetch the host key, without logging in (see Connector.HostKey)
 }
 
 // confirms returns the command with which the person can confirm a host key.
@@ -105,7 +105,7 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 	return conn, err
 }
 
-// checkHops returns an error if a fingerprint is for a host that is not in the chain.
+// checkHops rejects a --fingerprint value that names neither the target nor one of its jump hosts.
 func (c *Confirmation) checkHops(chain *sshconfig.Chain) error {
 	var hops [][]string
 	for _, hop := range chain.Hops() {
@@ -145,7 +145,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 	return "", f
 }
 
-// byEvidence accepts a key if there is evidence of the kind that the person named.
+// byEvidence accepts a host key if the source named by --trust (known_hosts or cert-authority) confirms it.
 func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	trust := c.Trust
 	if trust != hostkey.ByKnownHosts && trust != hostkey.ByCertAuthority {

@@ -39,7 +39,7 @@ type Facts struct {
 	// fields describe Base and its file system.
 	Base     string
 	Foreign  bool  // Base belongs to another account
-	NoExec   bool  // programs in Base cannot run
+	NoExec   bool  // Base is on a file system mounted noexec
 	ReadOnly bool  // the account cannot write to Base
 	FreeKiB  int64 // -1 if unknown
 	Inodes   int64 // free inodes; -1 if unknown
@@ -118,7 +118,7 @@ done
 true
 `
 
-// Ask is a check that Facts makes only on request.
+// Ask names an optional check for Conn.Facts to run.
 type Ask string
 
 const (
@@ -126,8 +126,8 @@ const (
 	AskGit  Ask = "git"  // asks for the version of git
 )
 
-// AskRootDir makes Facts.Base refer to dir, an absolute path to which root will write. ReadOnly then means
-// that the file system is mounted read-only.
+// AskRootDir makes Conn.Facts examine the absolute path dir instead of the account's data directory. Because
+// root will write there, Facts.ReadOnly then reflects only the mount options, not the permissions.
 func AskRootDir(dir string) Ask { return Ask(dir) }
 
 // Facts collects the facts about the host. It only reads, so it can be called before the host key
@@ -174,7 +174,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		case "now":
 			if s, err := strconv.ParseInt(v, 10, 64); err == nil {
 				mid := before.Add(after.Sub(before) / 2)
-				// The host reports whole seconds, so half a second is added.
+				// The host's time is truncated to whole seconds, so add half a second to compensate.
 				f.ClockOffset = time.Unix(s, 5e8).Sub(mid)
 			}
 		case "names":
@@ -236,7 +236,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 func parseID(s string) (uid int, name string) {
 	number, rest, _ := strings.Cut(strings.TrimPrefix(s, "uid="), "(")
 	name, _, ok := strings.Cut(rest, ")")
-	if bare, _, nameless := strings.Cut(number, " gid="); nameless { // as with docker run --user
+	if bare, _, nameless := strings.Cut(number, " gid="); nameless { // the UID has no user name, as with docker run --user
 		number, name, ok = bare, bare, true
 	}
 	n, err := strconv.Atoi(number)

@@ -1,5 +1,5 @@
-// Package proxyflag has the flags with which fleet and agentd choose a machine's proxy. It must not
-// know how the choice reaches the machine.
+// Package proxyflag defines the proxy flags that fleet and agentd share. It only parses them, and leaves
+// applying the setting to the caller.
 package proxyflag
 
 import (
@@ -24,12 +24,12 @@ func With(flags []ufcli.Flag) []ufcli.Flag {
 		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly, instead of NO_PROXY of the account's login"})
 }
 
-// Force returns the flag that skips the test of a new setting.
+// Force returns the --force flag, which stores a proxy setting without testing it.
 func Force() ufcli.Flag {
 	return &ufcli.BoolFlag{Name: "force", Usage: "store the setting even if the plane does not answer"}
 }
 
-// Read returns the choice that the flags specify. If "required" is true, a missing choice is an error.
+// Read parses the proxy flags. If "required" is true, it is an error to omit them.
 func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 	text, inFile := c.String("proxy"), c.IsSet("proxy-file")
 	switch {

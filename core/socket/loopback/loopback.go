@@ -35,8 +35,8 @@ const (
 	IdleTimeout = 2 * time.Minute
 	// MaxHeader limits the header of a request, in bytes.
 	MaxHeader = 16 << 10
-	// maxStrangers limits the connections that have not sent a valid token. Each can need half a
-	// megabyte of memory, because net/http stores a header of many short lines in a map.
+	// maxStrangers limits the number of unauthenticated connections. Each can use up to half a megabyte of
+	// memory by sending many short header lines, which net/http stores in a map.
 	maxStrangers = 256
 )
 
@@ -44,14 +44,14 @@ const (
 const Refusal = "HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 34\r\nContent-Type: application/json\r\n\r\n" +
 	`{"error":{"code":"unauthorized"}}` + "\n"
 
-// Stream is a connection whose writing direction can be closed separately.
+// Stream is a connection that supports half-close.
 type Stream interface {
 	net.Conn
 	CloseWrite() error
 }
 
-// Conn is a connection to the server. Until Admit has accepted a request, Write sends
-// only the Refusal.
+// Conn is a client's connection to the server. Until Admit accepts one of its requests, Write replaces the
+// server's response with the fixed Refusal text.
 type Conn struct {
 	Stream
 	admitted  atomic.Bool // the client has sent a valid token
@@ -141,8 +141,8 @@ func (c *Conn) Read(p []byte) (int, error) {
 
 type key struct{}
 
-// Configure sets the limits of a server whose connections are Conns. It also stores each Conn in
-// the context of its requests, where Admit finds it.
+// Configure sets srv's timeouts and header limit. It also makes each request's Conn available to Admit,
+// through the request context.
 func Configure(srv *http.Server) {
 	srv.ReadHeaderTimeout, srv.IdleTimeout, srv.MaxHeaderBytes = HeaderTimeout, IdleTimeout, MaxHeader
 	srv.DisableGeneralOptionsHandler = true
@@ -154,10 +154,10 @@ func Configure(srv *http.Server) {
 	}
 }
 
-// Admit is called by the server for each request with a valid token. It accepts the request unless
-// the request comes from a browser or names another host. After the first accepted request, the
-// client gets the responses of the server instead of the Refusal. If the connection is not a Conn,
-// such as a UNIX socket, Admit accepts every request.
+// Admit is called by the server for each request with a valid token. It accepts the request unless the request
+// comes from a browser or has a non-loopback Host header. After the first accepted request, the client gets
+// the responses of the server instead of the Refusal. If the connection is not a Conn, such as a UNIX socket,
+// Admit accepts every request.
 func Admit(r *http.Request) bool {
 	c, ok := r.Context().Value(key{}).(*Conn)
 	if !ok {
@@ -171,8 +171,7 @@ func Admit(r *http.Request) bool {
 	return true
 }
 
-// local reports whether a request names localhost or a loopback address, and does not
-// come from a browser.
+// local reports whether r is a non-browser request whose Host header is localhost or a loopback address.
 func local(r *http.Request) bool {
 	for name := range r.Header {
 		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-Fetch-") {
