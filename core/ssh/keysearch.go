@@ -24,7 +24,7 @@ type keySearch struct {
 	mu        sync.Mutex
 	servers   map[hostkey.Place]searched
 	again     bool           // fleet rejected the last connection, but another attempt may succeed
-	searching *hostkey.Place // the server whose keys have all failed to match so far, or nil
+	searching *hostkey.Place // the server being searched for a matching key; nil if there is none
 }
 
 type searched struct {
@@ -33,9 +33,9 @@ type searched struct {
 	usePin bool // a key matched, but a different key is pinned for the server
 }
 
-// dial calls connect() until the search has ended.
+// dial calls connect repeatedly, until the host keys match the fingerprints or a retry cannot help.
 func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*Conn, error) {
-	var first error // the first mismatch at the server that is being searched
+	var first error // the first fingerprint mismatch on the current server
 	var at *hostkey.Place
 	for {
 		conn, err := connect()
@@ -99,7 +99,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	return err
 }
 
-// jumpReports calls Connector.JumpKey only once per jump host, even if a search connects several times.
+// jumpReports ensures that Connector.JumpKey is called only once per jump host, even if keySearch reconnects.
 type jumpReports struct {
 	report func(seen hostkey.SeenKey, by string, err error)
 

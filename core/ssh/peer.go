@@ -22,7 +22,7 @@ import (
 type Peer struct {
 	Config   *sshconfig.Config
 	Place    hostkey.Place
-	Args     []string // the arguments of a `fleet trust` command for the server
+	Args     []string // the arguments that select this server in a `fleet trust` command
 	Jump     bool     // the server is a jump host
 	Key      ssh.PublicKey
 	Pinned   bool
@@ -53,10 +53,10 @@ func NewPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ign
 	return p, nil
 }
 
-// HostKeyAlgorithms returns the host key algorithms to offer. With pins, these are the algorithms
-// of the pinned keys (R2), or of their certificates if only certificates are configured. Without
-// pins, known_hosts decides the order. In both cases, a configured list limits the algorithms.
-// HostKeyAlgorithms reads nothing that CheckKey changes, so the two methods can run at the same time.
+// HostKeyAlgorithms returns the host key algorithms to offer. If the server has pinned keys, it returns their
+// algorithms (R2), or the certificate variants if the configuration allows only certificates. Otherwise
+// known_hosts determines the order. The result never includes an algorithm that the configuration excludes. It
+// is safe to call concurrently with CheckKey.
 func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	var configured []string
 	if p.Config.HostKeyAlgorithms != nil {
@@ -104,8 +104,8 @@ func (p *Peer) pinnedTypes() string {
 	return strings.Join(types, " or ")
 }
 
-// noCommonAlgorithm returns the error for a server that has no host key of an offered type. It
-// includes the error text of the SSH library.
+// noCommonAlgorithm builds the error to return when the server supports none of the offered host key types.
+// "text" is the SSH library's error message.
 func (p *Peer) noCommonAlgorithm(text string) error {
 	if len(p.pins) == 0 {
 		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.Place, text).
@@ -202,8 +202,8 @@ func namesOf(c *sshconfig.Config) []string {
 	return names
 }
 
-// viaCommand stands for any ProxyCommand in a chain. A host's pins therefore still apply after
-// the person has changed the command, and fleet still reports a changed host key.
+// viaCommand is the placeholder that a pin records instead of the text of a ProxyCommand. This way, editing the
+// command does not invalidate the pin, and fleet still detects a changed host key.
 const viaCommand = "ProxyCommand"
 
 // PlacesOf returns the Place under which each host in a chain is pinned. The nearest jump host comes first,

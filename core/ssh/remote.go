@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Remote is one account on one machine. It implements the sdk.Host that plugins get.
+// Remote gives a plugin access to one account on one machine. It implements sdk.Host.
 type Remote struct {
 	conn  Runner
 	facts *Facts
@@ -53,7 +53,7 @@ func (h *Remote) Facts(context.Context) (sdk.Facts, error) {
 	out := sdk.Facts{OS: f.GOOS, Arch: f.GOARCH, OSRelease: f.OSRelease, Init: f.Init, UID: uint32(f.UID),
 		User: f.User, Home: f.Home, Privilege: h.privilege(), Phase: h.Phase, DataDir: h.DataDir,
 		Scope: h.Scope, ServiceManager: h.Manager}
-	// Ignore a difference that is within the measurement error.
+	// Ignore a clock offset that is within the measurement error.
 	if offset > f.RoundTrip+time.Second || -offset > f.RoundTrip+time.Second {
 		out.ClockOffset = &offset
 	} else {

@@ -79,8 +79,8 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 	return false, nil
 }
 
-// inKRL searches a key revocation list with ssh-keygen, because such a list can have many kinds
-// of sections.
+// inKRL reports whether a key revocation list (KRL) contains the key. It runs ssh-keygen instead of parsing the
+// list, because the format is complex.
 func inKRL(file string, key ssh.PublicKey) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), krlTimeout)
 	defer cancel()

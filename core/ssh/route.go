@@ -22,8 +22,8 @@ import (
 
 // Transport is a running transport plugin.
 type Transport interface {
-	// Dial connects to the target. Unless the stream is detached, it runs through the plugin and ends when
-	// the plugin exits.
+	// Dial connects to the target. If "detached" is true, the connection works without the plugin. Otherwise
+	// the plugin relays the data, and the connection ends when the plugin exits.
 	Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error)
 	// Dir returns a private directory that is removed when the plugin ends.
 	Dir() string
@@ -47,9 +47,8 @@ type Route struct {
 	JumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Launch starts a transport plugin by name.
 	Launch func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
-	// Notef receives the messages that a person sees under -v. Output receives the standard
-	// error of programs that carry the connection, such as a ProxyCommand. The person always
-	// sees this output.
+	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
+	// ProxyCommand, which is shown even without -v.
 	Notef  func(format string, args ...any)
 	Output io.Writer
 }
@@ -91,8 +90,8 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 	return t, nil
 }
 
-// environ returns the environment of a proxy command. As in ssh, SSH_AUTH_SOCK is the
-// ssh-agent from the configuration.
+// environ returns the environment of a proxy command. As in ssh, SSH_AUTH_SOCK points to the configured
+// ssh-agent.
 func environ(c *sshconfig.Chain) []string {
 	env := c.Environ
 	if env == nil {
@@ -148,7 +147,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		err = h.explain(ctx, err)
 	}
 	if err != nil || detached {
-		// A detached stream does not need the plugin.
+		// A detached connection works without the plugin, so stop the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot end the transport plugin: %v", closeErr)
 		}

@@ -26,9 +26,9 @@ import (
 type Script struct {
 	Body string
 	Args []string // $1, $2, …
-	// Input is the standard input, up to maxInput bytes. The script starts only when the host has all of it,
-	// so a lost connection cannot leave half a file. With some shells, other accounts can see Input in the
-	// list of processes, so a secret belongs in Stdin.
+	// Input is the script's standard input, at most maxInput bytes. The script starts only after the host has
+	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
+	// Input is visible to other accounts in the process list.
 	Input []byte
 	Stdin io.Reader // used instead of Input if it is not nil; has no length limit
 	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a
@@ -51,7 +51,7 @@ type Result struct {
 const (
 	defaultMaxStdout = 1 << 20
 	maxStderr        = 8 << 10
-	maxNoise         = 1 << 20 // how many bytes the login shell may print before the mark
+	maxNoise         = 1 << 20 // maximum bytes of login shell output to skip before the start mark
 	scriptTimeout    = 2 * time.Minute
 
 	// maxInput is the maximum length of Script.Input, in bytes.
@@ -66,8 +66,8 @@ func (c *Conn) Run(ctx context.Context, s Script) (*Result, error) {
 	return c.run(ctx, s)
 }
 
-// RunOK returns the standard output of a script. A nonzero exit status is an error with
-// the last line of the script's standard error.
+// RunOK runs a script and returns its standard output. If the exit status is nonzero, RunOK returns an error
+// that quotes the last line of standard error.
 func (c *Conn) RunOK(ctx context.Context, s Script) ([]byte, error) {
 	return outputOf(c.Run(ctx, s))
 }
@@ -82,7 +82,8 @@ func outputOf(r *Result, err error) ([]byte, error) {
 	return r.Stdout, nil
 }
 
-// Err returns a nonzero exit status as an error, with the last line of standard error.
+// Err returns nil if the script exited with status 0. Otherwise it returns an error that quotes the last line
+// of standard error.
 func (r *Result) Err() error {
 	text := strings.TrimSpace(r.Stderr)
 	if i := strings.LastIndexByte(text, '\n'); i >= 0 {
@@ -119,7 +120,7 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 	stop := context.AfterFunc(ctx, sh.close)
 	r, err := sh.exec(s, limit)
 	if kept && errors.Is(err, errNotStarted) && stop() {
-		// The idle shell has ended since its last script, so this script did not start.
+		// The reused shell exited while it was idle, so this script did not start.
 		sh.close()
 		if sh, err = c.openShell(ctx); err != nil {
 			return nil, err
@@ -138,8 +139,8 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 	return r, nil
 }
 
-// errNotStarted means that the host never sent the script's start mark. This includes a truncated script,
-// which sh cannot parse.
+// errNotStarted means that the host never sent the script's start mark. One possible cause is that the script
+// arrived truncated and sh could not parse it.
 var errNotStarted = errors.New("the script did not start")
 
 // exec runs one script. The shell can run another one afterwards.
@@ -169,7 +170,7 @@ func (sh *shell) exec(s Script, limit int64) (*Result, error) {
 // would kill the shell and leave temporary files behind.
 const endings = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
 
-// text returns the shell commands that run the body with its input.
+// text returns shell commands that run the script's body and supply its standard input.
 func (s Script) text() string {
 	body := "(\n" + endings + s.Body + "\n)"
 	switch {
@@ -276,9 +277,9 @@ func CommandLine(words []string) string {
 	return strings.Join(out, " ")
 }
 
-// ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2).
-// The caller must pass only fleet's own probes and commands that a plugin declared in advance. A
-// script with input requires a confirmed key.
+// ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2). The caller
+// may run only fleet's own probes and commands that a plugin declared in advance. However, a script that has
+// input is refused until the key is confirmed.
 func (c *Conn) ReadOnly(ctx context.Context, s Script) (*Result, error) {
 	if s.Stdin != nil || len(s.Input) > 0 {
 		return c.Run(ctx, s)

@@ -42,9 +42,8 @@ func mark() string {
 	return "fleet-" + hex.EncodeToString(b[:])
 }
 
-// close ends the shell and unblocks its readers. The server closes its end of the
-// channel only when the program has ended, so close asks the program to end and does
-// not wait.
+// close asks the remote shell to exit and unblocks its readers. It does not wait for the server, which keeps
+// the channel open until the remote process has exited.
 func (sh *shell) close() {
 	sh.closing.Do(func() {
 		sh.session.Signal(ssh.SIGTERM)
@@ -159,8 +158,8 @@ func (sh *shell) lastWords(ctx context.Context) {
 	}
 }
 
-// send starts a script and waits until it runs. It returns the mark that ends the
-// script's output.
+// send submits a script to the shell and waits for it to start. It returns the mark that the shell will print
+// after the script's output.
 func (sh *shell) send(body string, args []string) (end string, err error) {
 	text, begin, end := script(body, args)
 	if _, err := io.WriteString(sh.in, text); err != nil {
@@ -169,8 +168,8 @@ func (sh *shell) send(body string, args []string) (end string, err error) {
 	return end, sh.until(begin)
 }
 
-// script returns the text that makes the shell run a body, and the marks that the shell prints
-// before and after the body's output.
+// script builds the text to send to the shell to run "body". It also returns the marks that the shell will
+// print before and after the output.
 func script(body string, args []string) (text, begin, end string) {
 	begin, end = mark(), mark()
 	var b strings.Builder
@@ -213,7 +212,7 @@ const maxStatus = 32
 // collect reads the output of a script up to its end mark.
 func (sh *shell) collect(r *Result, mark string, limit int64) error {
 	end := []byte("\n" + mark + " ")
-	var keep []byte // held back from r, because it may be the start of the mark
+	var keep []byte // trailing bytes not yet added to r, because they may be the start of the mark
 	take := func(b []byte) {
 		room := limit - int64(len(r.Stdout))
 		if int64(len(b)) > room {

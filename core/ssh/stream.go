@@ -25,7 +25,7 @@ func (c *Conn) Stream(ctx context.Context, s Script) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The context limits only the start. Afterwards the caller closes the stream.
+	// The context applies only while the script is starting. After that, the caller must close the stream.
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
 	if _, err := sh.send("(\n"+s.Body+"\n)", s.Args); err != nil {

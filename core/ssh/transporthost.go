@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// transportHost answers the questions of a transport plugin during one dial, and
-// receives its reports while the stream is open.
+// transportHost handles a transport plugin's callbacks for one connection: requests such as host key checks
+// while dialing, and status reports afterwards.
 type transportHost struct {
 	route *Route
 	dir   string // the directory for the ssh-agent sockets
@@ -27,18 +27,18 @@ type transportHost struct {
 	judging sync.Mutex // held while a key is checked, so that a person is asked about one key at a time
 
 	mu      sync.Mutex
-	done    bool  // the dial has ended, so the plugin's questions are no longer answered
-	failed  error // the first error that this process found
+	done    bool  // dialing has finished, so further requests from the plugin are refused
+	failed  error // the first error detected by fleet itself rather than by the plugin
 	lostHop *hop
 	reason  string
 	lost    chan struct{} // closed when the plugin has reported a lost connection
 }
 
-// hop is a jump host or the target. The transport asks questions only about jump hosts, but can
-// report a lost connection for jump hosts and for the target.
+// hop is a jump host or the target. The transport plugin logs in only to jump hosts, but it can report a lost
+// connection at any hop.
 type hop struct {
 	id   string
-	peer *Peer // nil for the target, which Conn logs in to
+	peer *Peer // nil for the target, because Conn handles that login itself
 	conf *sshconfig.Config
 
 	mu       sync.Mutex
@@ -131,8 +131,8 @@ func (h *transportHost) HostKeyAlgorithms(_ context.Context, id string) ([]strin
 	return algorithms, nil
 }
 
-// refuse records an error that this process found. It is reported instead of the
-// transport's error.
+// refuse records why fleet rejected a hop. The person sees this error instead of the one that the transport
+// plugin returns.
 func (h *transportHost) refuse(one *hop, err error) error {
 	if f := fault.Of(err); f != nil && !strings.Contains(f.Msg, "jump host ") {
 		err = &fault.Error{Code: f.Code, Exit: f.Exit, Msg: fmt.Sprintf("jump host %s: %s", one.conf, f.Msg), Hint: f.Hint}
@@ -183,8 +183,8 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 	return nil
 }
 
-// judge accepts a key if it is pinned or is confirmed now. It returns what confirmed the key, or ""
-// if the key was already pinned.
+// judge accepts a pinned host key, and asks Route.Decide about an unpinned one. It returns how the key was
+// confirmed, or "" if the key was already pinned.
 func (h *transportHost) judge(ctx context.Context, one *hop, key ssh.PublicKey) (by string, err error) {
 	if err := one.peer.CheckKey(key); err != nil || one.peer.Pinned {
 		return "", err
@@ -228,7 +228,8 @@ func (h *transportHost) Output(_ context.Context, data []byte) {
 	}
 }
 
-// Lost records only the first loss that the plugin reports, because later ones are its consequences.
+// Lost records that the connection was lost at a hop. Only the first report is kept, because one failed hop
+// causes the others to fail too.
 func (h *transportHost) Lost(_ context.Context, id, reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

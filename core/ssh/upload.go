@@ -116,8 +116,8 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 		}
 	}
 	end()
-	// This goroutine ends with the one above. Do not wait for it, because some servers never close
-	// the channel.
+	// Clean up in the background once the goroutine above finishes. Waiting here could block forever, because
+	// some servers never close the channel.
 	go func() {
 		if r := <-done; r.client != nil {
 			r.client.Close()

@@ -64,9 +64,9 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 		if err != nil {
 			return err
 		}
-		// The file is closed together with its channel. Every write has been answered,
-		// and the host hashes the file afterwards, so waiting for the answer to a close
-		// would cost a round trip for nothing.
+		// Do not close the file explicitly: that costs a round trip, and closing the channel closes the file
+		// anyway. No error is missed, because every write is acknowledged and the file's hash is verified
+		// afterwards.
 		from := min(int64(i)*part, size)
 		if _, err := f.Seek(from, io.SeekStart); err != nil {
 			return err
@@ -111,8 +111,8 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 // lastWrites is how long to wait for the host to finish its pending writes.
 const lastWrites = 5 * time.Second
 
-// closeClients closes the clients in the background, which takes a round trip. Set "wait" if the file will be
-// written again, because pending writes could otherwise overwrite the new content.
+// closeClients closes the SFTP clients, by default in the background to save a round trip. Set "wait" if the
+// upload will be retried, so that writes still in flight cannot overwrite the new content.
 func (c *Conn) closeClients(clients []*sftp.Client, wait bool) {
 	var channels sync.WaitGroup
 	for _, cl := range clients {
@@ -172,9 +172,8 @@ func shared(progress func(int64)) func() func(int64) {
 	}
 }
 
-// rttConn measures the round-trip time during a handshake. The result is the median of the
-// times between a write and the next read. Some of these times are too short, because the
-// server also sends messages that are not answers.
+// rttConn measures the round-trip time during a handshake. Each sample is the time from a write to the next
+// read. The median is used, because unsolicited messages from the server make some samples too short.
 type rttConn struct {
 	net.Conn
 	mu      sync.Mutex

@@ -8,9 +8,8 @@ import (
 	"syscall"
 )
 
-// Open opens a file that a person has named. The file can be a FIFO or a terminal, which can block
-// forever. While such a file is in use, SIGINT and SIGTERM therefore make a blocked open or read return
-// context.Canceled.
+// Open opens a user-supplied path. Opening or reading a FIFO or terminal can block forever, so for these files
+// SIGINT and SIGTERM interrupt the call, which then returns context.Canceled.
 func Open(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
 		return os.Open(path)
@@ -42,7 +41,7 @@ func Until(ctx context.Context, r io.Reader) io.Reader { return &until{ctx: ctx,
 type until struct {
 	ctx context.Context
 	r   io.Reader
-	buf []byte // an abandoned read must not write to the caller's buffer
+	buf []byte // a private buffer, because a canceled read may still complete after Read has returned
 }
 
 func (u *until) Read(p []byte) (int, error) {

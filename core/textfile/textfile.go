@@ -28,8 +28,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Decode returns the decoded text. It returns damaged UTF-16 unchanged, so that the caller's parser
-// refuses it.
+// Decode converts file content to UTF-8 with LF line endings. Invalid UTF-16 is returned unchanged, so that the
+// caller's parser rejects it.
 func Decode(saved []byte) []byte {
 	text, err := io.ReadAll(NewReader(bytes.NewReader(saved)))
 	if err != nil {
@@ -58,8 +58,8 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 // ErrEncoding means that text has an unknown encoding, or several encodings.
 var ErrEncoding = errors.New("the text is neither UTF-8 nor UTF-16; save the file as UTF-8")
 
-// Check returns ErrEncoding if decoded text is invalid UTF-8 or contains a NUL. It is for parsers
-// that accept any text as a value.
+// Check returns ErrEncoding if decoded text is invalid UTF-8 or contains a NUL. Call it if the parser would not
+// reject such bytes itself.
 func Check(text string) error {
 	if !utf8.ValidString(text) || strings.Contains(text, "\x00") {
 		return ErrEncoding
@@ -67,8 +67,8 @@ func Check(text string) error {
 	return nil
 }
 
-// NewReader returns a reader that decodes text in constant memory. The reader does not wait for input
-// after an LF. It returns ErrEncoding for damaged UTF-16.
+// NewReader returns a reader that decodes text in constant memory. The reader delivers each line as soon as its
+// LF arrives. It returns ErrEncoding for damaged UTF-16.
 func NewReader(saved io.Reader) io.Reader {
 	return &reader{in: bufio.NewReader(&ending{in: saved})}
 }
@@ -119,7 +119,8 @@ func (r *reader) lineEnd() bool {
 	return false
 }
 
-// skip consumes s if it comes next. It waits for more input only while the input matches.
+// skip consumes s if the input continues with it. It stops at the first byte that differs, so that it does not
+// block needlessly.
 func (r *reader) skip(s string) bool {
 	for i := range len(s) {
 		if next, err := r.in.Peek(i + 1); err != nil || next[i] != s[i] {

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Destination holds an open directory and the name that the copy gets in that directory. If the name is
-// empty, the content of the source goes directly into the open directory.
+// Destination is the target of a copy: an open parent directory and a name inside it. If the name is empty, the
+// source's contents are copied directly into the directory.
 type Destination struct {
 	path    string // the path of the copy, for messages
 	dir     *os.File

@@ -10,13 +10,12 @@
 //
 // The package guarantees the following:
 //
-//   - A copy changes nothing outside its destination, and neither side has to trust the other. The
-//     receiver's own caller opens the destination. A frame names a new file by the number of a directory
-//     that the receiver has opened, and by one name. The name cannot be empty, "." or "..", and it contains
-//     no slash and no zero byte. The receiver creates, opens, renames and removes only such names, relative
-//     to the descriptor of that directory. It never follows a symbolic link, neither one that existed
-//     before nor one that the sender has just created. The receiver's frames contain no file names that the
-//     sender would open.
+//   - A copy changes nothing outside its destination, and neither side has to trust the other. The receiving
+//     side chooses and opens the destination. A frame identifies a new file by its parent directory's number
+//     and a single file name. The name cannot be empty, "." or "..", and it contains no slash and no zero byte.
+//     The receiver creates, opens, renames and removes only such names, relative to the descriptor of that
+//     directory. It never follows a symbolic link, neither one that existed before nor one that the sender has
+//     just created. The receiver's frames contain no file names that the sender would open.
 //   - A file name always refers to the complete old content or to the complete new
 //     content. The receiver writes to a temporary file in the same directory, and
 //     verifies the checksum of each block before it writes the block. It renames the

@@ -16,11 +16,10 @@ import (
 // the copy starts (see Sum).
 type Type byte
 
-// The sender sends these frames. It numbers the directories from 1, and separately the large files
-// from 1, in the order of their frames. In the fields below, "u32 directory" and "u32 file" are
-// these numbers. "u32 parent" is the number of the directory that contains the entry. "u64 block"
-// is the index of a block in its file, from 0. "u64 count" is how many blocks the frame describes,
-// starting with that block.
+// The sender sends these frames. Directories and large files are numbered separately, each starting at 1, in
+// the order sent. In the fields below, "u32 directory" and "u32 file" are these numbers. "u32 parent" is the
+// number of the directory that contains the entry. "u64 block" is the index of a block in its file, from 0.
+// "u64 count" is how many blocks the frame describes, starting with that block.
 //
 // Directory 0 is the directory that the receiver has opened as the destination. It gets a single
 // entry. The frame of this entry contains no name, because the receiver chooses the name.
@@ -227,7 +226,7 @@ func appendRange(b []byte, t Type, id uint32, first, count int64) []byte {
 	return finish(b, at)
 }
 
-// appendID appends a frame that contains only a number.
+// appendID appends a frame whose only payload is a file or directory number.
 func appendID(b []byte, t Type, id uint32) []byte {
 	at := len(b)
 	return finish(u32(begin(b, t), id), at)

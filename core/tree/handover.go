@@ -6,20 +6,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Handed is the JSON description with which a Source or Destination is passed between two processes of the
-// same account. The file descriptor is passed separately. The receiving process opens everything below the
-// source or destination relative to this descriptor.
+// Handed describes a Source or Destination in JSON, so that it can be passed to another process running as the
+// same user. The file descriptor is sent separately. The receiving process opens all paths relative to that
+// descriptor.
 type Handed struct {
 	Path    []byte `json:"path,omitempty"`  // the path of the source or destination, for messages
 	Link    []byte `json:"link,omitempty"`  // the target, if the source is a symbolic link; no descriptor is passed for a link
 	MTime   int64  `json:"mtime,omitempty"` // the modification time of the symbolic link, in Unix nanoseconds
-	Name    []byte `json:"name,omitempty"`  // the destination's name in the directory whose descriptor is passed
+	Name    []byte `json:"name,omitempty"`  // the destination's file name, relative to the passed directory
 	DirOnly bool   `json:"dir_only,omitempty"`
 	As      string `json:"as,omitempty"`
 }
 
-// Hand returns the arguments with which another process can call TakeSource. The source still owns
-// the returned file, which is nil for a symbolic link.
+// Hand returns the description and open file to send to another process, which passes them to TakeSource. The
+// source still owns the file. The file is nil if the source is a symbolic link.
 func (s *Source) Hand() (Handed, *os.File) {
 	h := Handed{Path: []byte(s.path)}
 	if s.file == nil {
@@ -47,8 +47,8 @@ func TakeSource(h Handed, file *os.File) (*Source, error) {
 	return s, nil
 }
 
-// Hand returns the arguments with which another process can call TakeDestination. The destination
-// still owns the returned directory.
+// Hand returns the description and open directory to send to another process, which passes them to
+// TakeDestination. The destination still owns the directory.
 func (d *Destination) Hand() (Handed, *os.File) {
 	return Handed{Path: []byte(d.path), Name: []byte(d.name), DirOnly: d.dirOnly, As: d.as}, d.dir
 }

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// stallTimeout is how long a lane waits for data from the other side. A write is allowed twice as long.
+	// stallTimeout is the read timeout on each connection. The write timeout is twice as long.
 	stallTimeout = 60 * time.Second
-	// beat is the interval at which a side sends a Noop if it has nothing else to send.
+	// beat is the interval between keepalive (Noop) frames on an idle connection.
 	beat = 15 * time.Second
 	// laneBuffer is how many bytes can wait to be sent in one lane.
 	laneBuffer = 1 << 20
 	// gathered is how many bytes of small frames accumulate before they are sent together.
 	gathered = 32 << 10
-	// MaxLanes limits the additional connections of one copy.
+	// MaxLanes is the maximum number of extra connections that one copy can use.
 	MaxLanes = 16
 )
 
@@ -66,9 +66,9 @@ func (p patient) Read(b []byte) (int, error) {
 // put sends a frame. It waits while the buffer is full.
 func (l *lane) put(frame func([]byte) []byte) error { return l.append(frame, 0) }
 
-// gather is like put, but lets small frames collect in the buffer. They are sent with the next put
-// or flush, or when there are enough of them (see the constant gathered). Batching helps both sides, because
-// writing one small frame costs as much as writing thirty at once.
+// gather is like put, but batches small frames. The batch is sent on the next put or flush, or once it reaches
+// `gathered` bytes. Batching pays off because one write costs about the same for thirty small frames as for
+// one.
 func (l *lane) gather(frame func([]byte) []byte) error { return l.append(frame, gathered) }
 
 // flush sends the gathered frames.

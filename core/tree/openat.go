@@ -56,10 +56,9 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 	return file, st, nil
 }
 
-// readSmallAt reads a whole regular file. `was` is the stat result from when the sender found the file. The
-// buffer must be at least one byte larger than the file, so that growth is noticed. System calls are most
-// of the cost of copying many small files, so this function makes as few as possible. An os.File would make
-// three more.
+// readSmallAt reads a whole regular file. `was` is the file's earlier stat result. The buffer must be at least
+// one byte larger than the file, so that growth is noticed. System calls are most of the cost of copying many
+// small files, so this function makes as few as possible. Using os.File would add three system calls.
 func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
 	fd, err := openFD(dir, name, unix.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -78,7 +77,7 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 		if err != nil {
 			return nil, nil, err
 		}
-		// The version shows whether the file was written to while it was read.
+		// Compare the metadata before and after the read to detect a concurrent write.
 		if versionOf(&now) == versionOf(was) && int64(n) == now.Size {
 			return buf[:n], &now, nil
 		}

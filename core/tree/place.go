@@ -11,10 +11,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// replaceable checks whether a new file or link may take this name. For an existing regular file, it returns
-// the stat result. It returns nil if the name is unused or is a symbolic link. In the latter case, the new
-// file replaces the link itself, not the link's target. Anything else with this name, such as a directory, is
-// an error.
+// replaceable checks whether the named entry may be overwritten. If it is a regular file, replaceable returns
+// its stat result. If it is missing or is a symbolic link, the result is nil; the copy then replaces the link
+// itself, not its target. Any other file type, such as a directory, is an error.
 func replaceable(dir *os.File, name string) (*unix.Stat_t, error) {
 	st, err := statAt(dir, name)
 	switch {
@@ -105,11 +104,11 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 	return err
 }
 
-// permit gives a new file its mode. The file was created with this mode, but the umask or the
-// directory's default ACL can remove bits. The same bits are removed from every file with this mode
-// in the directory, so permit checks only the first such file.
+// permit restores any permission bits that the umask or a default ACL removed when the file was created. Within
+// a directory, all files with the same mode lose the same bits, so permit checks the first file and caches the
+// result.
 func (d *inDir) permit(fd int, mode uint32) error {
-	const whole, less = 1 << 30, 1 << 31 // flags stored with the mode in d.made: whether new files get all mode bits or lose some
+	const whole, less = 1 << 30, 1 << 31 // flags in d.made: new files keep all mode bits (whole) or lose some (less)
 	made := d.made.Load()
 	if made != mode|whole && made != mode|less {
 		var st unix.Stat_t
@@ -128,10 +127,9 @@ func (d *inDir) permit(fd int, mode uint32) error {
 	return retry(func() error { return unix.Fchmod(fd, mode) })
 }
 
-// place gives a temporary file its mode, time and final name, and closes it. If the file
-// replaces an existing file (`old` is not nil), it gets the existing file's mode, owner and attributes. It is
-// then also flushed to disk before the rename, because a crash could otherwise lose both the old and the new
-// content.
+// place sets a temporary file's mode and modification time, closes it, and renames it into place. When it
+// overwrites a file (`old` is not nil), it preserves that file's mode, owner and attributes. In that case it
+// also syncs before the rename, so that a crash cannot lose both the old and the new content.
 func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *unix.Stat_t) error {
 	if old != nil {
 		mode = permOf(old)

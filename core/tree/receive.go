@@ -28,8 +28,8 @@ const (
 type ReceiveOptions struct {
 	Sum       Sum  // must be the same as the sender's
 	Recursive bool // accept directories and symbolic links too
-	// Again is true if an earlier attempt of this copy was interrupted. Large files that
-	// exist with the right size and time are then not copied again.
+	// Again is true when resuming an interrupted copy. A large file is then skipped if it already exists with
+	// the same size and modification time.
 	Again bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// number of files and bytes written so far. Several goroutines call these functions.
@@ -111,8 +111,8 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 	return nil
 }
 
-// lost handles an error from an additional connection or a writer. It ends the copy, unless all files are
-// already finished.
+// lost handles an error on an extra connection or in a writer goroutine. It aborts the copy unless all files
+// are already complete.
 func (r *Receiver) lost(err error) {
 	r.mu.Lock()
 	over := r.over && len(r.files) == 0
@@ -182,9 +182,8 @@ func (r *Receiver) Run() (Result, error) {
 	return r.result, err
 }
 
-// tidy closes the files and directories that are not finished. It removes temporary files that
-// are not worth keeping. If the disk is full, it removes all temporary files, because they
-// would keep the disk full.
+// tidy closes unfinished files and directories. It keeps a partial file only if it is worth resuming. If the
+// disk is full, it removes all partial files to free the space.
 func (r *Receiver) tidy() {
 	e := new(wire.Refusal)
 	full := errors.As(r.fatal, &e) && e.Code == wire.CodeDiskFull
@@ -291,7 +290,7 @@ func (r *Receiver) handle(t Type, p []byte) error {
 	return malformed("unknown frame %q", byte(t))
 }
 
-// trouble reports a problem to the caller of NewReceiver.
+// trouble passes a problem to the ReceiveOptions.Trouble callback.
 func (r *Receiver) trouble(p Problem) {
 	if r.o.Trouble != nil {
 		r.o.Trouble(p)

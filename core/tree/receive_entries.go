@@ -28,11 +28,11 @@ type inDir struct {
 	fresh bool          // this attempt created the directory, so it contains nothing but this copy
 	left  int           // number of entries that are not finished
 	up    bool          // the sender has sent all entries
-	made  atomic.Uint32 // the last mode that permit() checked here, and whether new files get all of its bits
+	made  atomic.Uint32 // cached result of permit(): a mode, and whether new files keep all of its bits
 }
 
-// parent returns the directory with the given number, and the name for a new entry in it. In directory 0, the
-// receiver chooses the name.
+// parent returns the open directory with the given ID, and the name to use for a new entry in it. The top-level
+// entry (directory 0) takes its name from the destination, not from the sender.
 func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,8 +66,8 @@ func pathOf(d *inDir, name string) string {
 	return above + "/" + name
 }
 
-// notFile is called for a file or symbolic link. It returns an error if the destination can only be
-// a directory, for example because the caller wrote a slash after its name.
+// notFile returns an error if the sender sent a file or symbolic link but the destination must be a directory,
+// for example because its path ends in a slash.
 func (r *Receiver) notFile(d *inDir) error {
 	if d.id == 0 && (r.dst.name == "" || r.dst.dirOnly) {
 		return wire.Refuse(wire.CodeNotADir, "%s: no such directory", r.dst.path)
@@ -280,8 +280,8 @@ func (r *Receiver) placeBatch() {
 const (
 	// smallWriters is the number of goroutines that write small files.
 	smallWriters = 4
-	// smallAtOnce is how many small files a writer gets at once, because waking its goroutine takes
-	// as long as writing one file.
+	// smallAtOnce is the number of small files in one batch for a writer goroutine. Batching helps because
+	// waking a goroutine takes as long as writing one file.
 	smallAtOnce = 8
 	// smallAhead is how many batches can wait for a writer.
 	smallAhead = 4
@@ -348,7 +348,8 @@ func randomName() string {
 	return tempName + hex.EncodeToString(b)
 }
 
-// partName returns the temporary name of a large file. It is the same in every attempt.
+// partName returns the temporary name of a large file. The name is deterministic, so that a retry can find the
+// partial file.
 func partName(f largeFrame, name string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %s", f.size, f.mtime, name))
 	return tempName + hex.EncodeToString(sum[:10])

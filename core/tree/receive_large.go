@@ -13,13 +13,12 @@ import (
 )
 
 const (
-	// aheadBlocks limits how many separate ranges of blocks can arrive while an earlier block is
-	// still missing.
+	// aheadBlocks limits how many out-of-order block ranges the receiver tracks for one file.
 	aheadBlocks = 4096
-	// worthKeeping is the minimum size in bytes of an incomplete file that is kept for the next
-	// attempt.
+	// worthKeeping is the minimum size, in bytes, at which a partial file is kept so that a retry can resume
+	// it.
 	worthKeeping = 1 << 20
-	// lanesFrom is the file size, in bytes, from which additional connections speed up a copy.
+	// lanesFrom is the minimum file size, in bytes, for which extra connections speed up a copy.
 	lanesFrom = 4 << 20
 	page      = 4 << 10
 	// writeAtOnce is how many bytes one system call writes. Linux serves a write of this size from its
@@ -35,10 +34,10 @@ type inFile struct {
 	dir     *inDir
 	to      string // the final name
 	tmp     string // the temporary name
-	stays   bool   // tmp is the same in every attempt, so the next attempt can continue
+	stays   bool   // tmp is a deterministic name, so a retry can resume the file
 	file    *os.File
 	count   int64           // number of blocks
-	there   int64           // number of blocks that an earlier attempt left
+	there   int64           // number of blocks already on disk from an earlier attempt
 	hashed  int64           // hashes were sent for all existing blocks below this index
 	next    int64           // all blocks below this index are finished
 	ahead   map[int64]int64 // finished ranges beyond `next`: first block → count

@@ -10,8 +10,8 @@ const (
 	msgUserAuthRequest = 50 // SSH_MSG_USERAUTH_REQUEST
 	service            = "ssh-connection"
 	methodPublicKey    = "publickey"
-	// methodHostBound is publickey with the server's host key at the end (OpenSSH
-	// PROTOCOL, section 3.1).
+	// methodHostBound is a variant of the "publickey" method that appends the server's host key to the request
+	// (OpenSSH PROTOCOL, section 3.1).
 	methodHostBound = "publickey-hostbound-v00@openssh.com"
 )
 

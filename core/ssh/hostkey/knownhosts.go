@@ -34,18 +34,18 @@ type Line struct {
 	Marker string
 	Key    ssh.PublicKey
 	// WithoutPort is true if the line names the host but omits its port. As in ssh, such a line can only
-	// confirm or revoke the key that it contains. It is never evidence against another key, and
-	// @cert-authority has no effect on it.
+	// confirm or revoke the key that it contains. The line is ignored if the host presents a different key, or
+	// if it is a @cert-authority line.
 	WithoutPort bool
 }
 
-// maxKnownLine is the maximum length of a known_hosts line, in bytes. The files themselves have no limit, as
-// in ssh, because the last line could revoke a key.
+// maxKnownLine is the maximum length of a known_hosts line, in bytes. As in ssh, the file size is not limited:
+// files must be read to the end, because any line could revoke a key.
 const maxKnownLine = 1 << 20
 
-// ReadKnownHosts returns the lines that apply to a host key name. Like OpenSSH, it skips missing files and
-// malformed lines. Unlike OpenSSH, it fails on an unreadable file or a malformed @revoked line for the host,
-// because either might revoke the key that the host presents.
+// ReadKnownHosts returns the known_hosts lines that match the given host name. Like OpenSSH, it skips missing
+// files and malformed lines. Unlike OpenSSH, it fails on an unreadable file or a malformed @revoked line for
+// the host, because either might revoke the key that the host presents.
 func ReadKnownHosts(files []string, name string) ([]Line, error) {
 	var out []Line
 	for _, file := range files {
@@ -223,8 +223,8 @@ func signedBy(key, authority ssh.PublicKey) bool {
 	return ok && bytes.Equal(authority.Marshal(), cert.SignatureKey.Marshal())
 }
 
-// checkHostCert returns an error if a host certificate is not valid for a host key name.
-// It does not check the authority that signed the certificate.
+// checkHostCert returns an error if the certificate is not valid for the named host. It does not check whether
+// the signing authority is trusted.
 func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	host := name
 	if h, _, err := net.SplitHostPort(name); err == nil {
@@ -238,21 +238,20 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	case cert.CertType != ssh.HostCert:
 		return errors.New("it is not a host certificate")
 	case len(cert.ValidPrincipals) == 0:
-		// OpenSSH accepts such a certificate for every host, so it is no evidence about this
-		// host.
+		// OpenSSH accepts a certificate without principals for any host, so it does not identify this one.
 		return errors.New("it names no host")
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
 		return fmt.Errorf("it expired at %s", time.Unix(int64(cert.ValidBefore), 0).UTC().Format(time.RFC3339))
 	}
-	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert compares only literally.
+	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards.
 	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return wildcard(p, host) }); i >= 0 {
 		host = cert.ValidPrincipals[i]
 	}
 	return checker.CheckCert(host, cert)
 }
 
-// WhyNoEvidence returns why the known_hosts files contain no evidence of the given kind for the
-// key. The kind is EvidenceKnown or EvidenceAuthority.
+// WhyNoEvidence explains why the known_hosts files contain no evidence of the given kind for the key. The kind
+// is EvidenceKnown or EvidenceAuthority.
 func (k SeenKey) WhyNoEvidence(kind string, now time.Time) string {
 	lines, err := ReadKnownHosts(k.KnownHosts, k.Place.Name)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package hostkey decides whether a server's host key is the one that a person
-// confirmed. It stores the person's pins. It reads OpenSSH's known_hosts files only as
-// evidence, never as a reason to trust a key silently.
+// Package hostkey decides whether a server's host key is the one that a person confirmed. It stores the
+// person's pins. Matching lines in OpenSSH's known_hosts files help the person decide, but a key is never
+// trusted on that basis alone.
 //
 // A pin belongs to one host, port and jump chain, and has the key's type and the key.
 // The SSH client offers only algorithms that fit the pin. A key of another type on the
@@ -92,8 +92,8 @@ func (s *Store) List() ([]Entry, error) {
 	return f.Entries, nil
 }
 
-// Stamp returns a value that changes whenever a pin is added or removed. It relies on every change replacing
-// the file.
+// Stamp returns a value that changes whenever a pin is added or removed. It only inspects the file's metadata,
+// which is enough because every write replaces the file.
 func (s *Store) Stamp() string {
 	st, err := os.Stat(s.path)
 	if err != nil {
@@ -174,7 +174,7 @@ func Check(p Place, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	return false, fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s", p, strings.Join(expected, " or "), Describe(key))
 }
 
-// Plain returns the key inside a certificate, and any other key unchanged.
+// Plain returns the underlying public key if key is a certificate. Otherwise it returns key itself.
 func Plain(key ssh.PublicKey) ssh.PublicKey {
 	if c, ok := key.(*ssh.Certificate); ok {
 		return c.Key
@@ -211,10 +211,10 @@ func algorithmsOf(keyType string) []string {
 // defaultTypes are the key types in OpenSSH's order of preference.
 var defaultTypes = []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSA}
 
-// AlgorithmsWithoutPin returns the host key algorithms for a host without a pin. If known_hosts has
-// an authority for the host, the certificate algorithms come first. The types of the host's keys in
-// known_hosts follow, and then all other types in OpenSSH's order. A configured list is returned
-// unchanged.
+// AlgorithmsWithoutPin returns the host key algorithms to offer to a host that has no pinned key. If the person
+// configured a list, it is returned unchanged. Otherwise, certificate algorithms come first if known_hosts has
+// a certificate authority for the host. Next come the key types that known_hosts lists for the host, and then
+// the remaining types in OpenSSH's order.
 func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 	if len(configured) > 0 {
 		return configured

@@ -21,7 +21,7 @@ type SeenKey struct {
 	Names []string
 	// Jump is true for a jump host and false for the target.
 	Jump bool
-	// Args are the arguments of a `fleet trust` command for the server.
+	// Args are the arguments that select this server in a `fleet trust` command.
 	Args []string
 }
 

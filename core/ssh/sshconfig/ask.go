@@ -28,8 +28,8 @@ type answer struct {
 	warnings []string // from ssh's standard error
 }
 
-// defaults is the output of ssh -G without any configuration. Comparing it with an
-// answer shows what the person configured. It also shows how this ssh handles tokens.
+// defaults is the output of ssh -G without any configuration. Comparing it with the output for a host reveals
+// which options the person set. It also records how the installed ssh expands % tokens.
 type defaults struct {
 	dump dump
 	// expands is true if this ssh expands IdentityAgent and UserKnownHostsFile before
@@ -60,7 +60,7 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	args := []string{"-G"}
 	switch {
 	case seen.key != "":
-		args = append(args, "-vvv") // to learn what the answer depends on
+		args = append(args, "-vvv") // the debug log shows which files and conditions affect the result
 	case r.Cache != nil && seen.programKey == "" && !show:
 		args = append(args, "-v") // to learn the version of ssh, which askDefaults needs
 	}
@@ -86,8 +86,8 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	return a, nil
 }
 
-// keep caches an answer if fleet knows everything that the answer depends on. Otherwise
-// it returns the reason why it did not cache the answer.
+// keep caches the output of ssh -G, provided that fleet can detect every change that would invalidate it.
+// Otherwise keep returns the reason for not caching it.
 func (r Resolver) keep(before, after *inputs, t *trace, a *answer, text string) string {
 	switch {
 	case after.key != before.key || !after.unchanged(before):
@@ -162,7 +162,7 @@ func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs,
 	if err != nil {
 		return nil, err
 	}
-	r.Cache.put(key, text) // ignore an error: if the answer is not cached, the next command asks ssh again
+	r.Cache.put(key, text) // ignore the error: the next command simply runs ssh again
 	return parseDefaults(text), nil
 }
 
@@ -184,7 +184,7 @@ func (r Resolver) run(ctx context.Context, program string, args []string, host s
 		cmd.Env, cmd.Dir = r.Person.Environ, r.Person.Dir
 	}
 	cmd.WaitDelay = time.Second
-	// When ssh is killed, the programs that a Match exec started are killed too.
+	// Use a separate process group, so that fleet can kill ssh together with any `Match exec` commands.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	stdout, stderr := &limited{left: maxAnswer, full: cancel}, &limited{left: maxAnswer}
@@ -207,7 +207,8 @@ func (r Resolver) run(ctx context.Context, program string, args []string, host s
 	return stdout.buf.String(), stderr.buf.String(), nil
 }
 
-// complaint returns ssh's error message. The error and its position can be on two lines.
+// complaint extracts the error message from ssh's standard error. ssh may print the message and its file
+// position on separate lines.
 func complaint(words, fallback string) string {
 	lines := said(words)
 	switch n := len(lines); {

@@ -19,8 +19,8 @@ import (
 const (
 	// maxKept is the maximum number of cached answers. Each takes a few kilobytes.
 	maxKept = 256
-	// abandoned is the age at which a temporary file is removed, because its writer
-	// must have crashed.
+	// abandoned is the age after which a temporary file is assumed to be left over from a crash, and is
+	// removed.
 	abandoned = time.Hour
 )
 
@@ -44,8 +44,8 @@ func checksum(key, text string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// get returns the text stored under the key. It ignores incomplete files and files that
-// others can access.
+// get returns the text stored under the key. It ignores incomplete files and files that other accounts can
+// access.
 func (c *Cache) get(key string) (string, bool) {
 	if c == nil || key == "" {
 		return "", false
@@ -61,8 +61,8 @@ func (c *Cache) get(key string) (string, bool) {
 	return text, true
 }
 
-// put stores a text under the key. It does not sync the file, because the checksum shows if the
-// file is incomplete after a power failure.
+// put stores text under the key. It skips fsync, because get uses a checksum to detect a file that a power
+// failure left incomplete.
 func (c *Cache) put(key, text string) error {
 	if c == nil || key == "" {
 		return nil

@@ -38,9 +38,9 @@ func (c *Chain) Hops() []*Config {
 // maxJumps is the maximum number of jump hosts in a chain.
 const maxJumps = 16
 
-// Chain resolves a destination and its jump hosts. Like `ssh -J`, it resolves each jump host
-// with the same -F, with the user and port from the ProxyJump, and without the other flags. If
-// the first jump host has a ProxyJump itself, the hosts in that ProxyJump are prepended to the chain.
+// Chain resolves a destination and its jump hosts. As with `ssh -J`, -F is the only flag that also applies to
+// jump hosts. Their user and port come from the ProxyJump value. If the first jump host has a ProxyJump itself,
+// the hosts in that ProxyJump are prepended to the chain.
 //
 // If a jump host sets none of IdentityFile, CertificateFile, IdentityAgent and IdentitiesOnly, fleet uses the
 // target's keys and ssh-agent for it. ssh itself would use its default keys.
@@ -84,8 +84,8 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 }
 
 // jumps resolves the hosts in hop's ProxyJump, and also returns the `fleet trust` arguments for each. f holds
-// the target's flags. Every host after the first is resolved with its predecessors passed to -J. As in ssh,
-// this overrides the host's own ProxyJump or ProxyCommand.
+// the target's flags. When resolving a jump host, it passes any earlier jump hosts to ssh with -J. That flag
+// overrides the host's own ProxyJump or ProxyCommand.
 func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [][]string, error) {
 	list, err := hop.expander.jumps(hop.ProxyJump)
 	if err != nil {
@@ -115,8 +115,8 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 	return out, args, nil
 }
 
-// jumps splits a ProxyJump and expands its tokens. The tokens refer to the host whose
-// configuration has the ProxyJump.
+// jumps splits a ProxyJump value into hosts and expands its tokens. Tokens such as %h refer to the destination,
+// not to the jump hosts.
 func (p *expander) jumps(value string) ([]string, error) {
 	if p == nil {
 		return nil, noSSH("cannot resolve a ProxyJump", ErrNoSSH)

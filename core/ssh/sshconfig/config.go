@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// Config is the effective configuration of one destination. Its options mean the same as in
-// ssh_config(5). Tokens, variables and ~ are expanded. A list of algorithms is nil if the person
-// configured none; otherwise +, - and ^ are resolved.
+// Config is the effective configuration of one destination. Its options mean the same as in ssh_config(5).
+// Tokens, variables and ~ are expanded. An algorithm list is nil unless the person configured it. The list
+// modifiers "+", "-" and "^" have already been applied.
 type Config struct {
 	Alias    string // the host as the person gave it
 	HostName string
@@ -43,7 +43,7 @@ type Config struct {
 
 	// Options for the connection.
 	ProxyJump     string // as the person wrote it; see Chain
-	ProxyCommand  string // with expanded tokens; the person's shell runs it
+	ProxyCommand  string // a command line for the person's shell, with tokens expanded
 	ProxyFD       bool   // the option ProxyUseFdpass
 	AddressFamily string // any | inet | inet6
 	BindAddress   string
@@ -208,8 +208,8 @@ func (c *Config) KnownHosts() []string {
 	return slices.Concat(c.UserKnownHostsFiles, c.GlobalKnownHostsFiles)
 }
 
-// HostKeyName returns the name under which the host key is known: HostKeyAlias, or the
-// host name with its port if that is not 22.
+// HostKeyName returns the name used to look up the host key. This is HostKeyAlias if set. Otherwise it is the
+// host name, or "[host]:port" for a port other than 22.
 func (c *Config) HostKeyName() string {
 	if c.HostKeyAlias != "" {
 		return c.HostKeyAlias
@@ -223,8 +223,8 @@ func (c *Config) HostKeyName() string {
 // String returns the destination as user@host:port.
 func (c *Config) String() string { return c.User + "@" + addr(c.HostName, c.Port) }
 
-// Origin describes, for -v, whether the configuration came from ssh or from the cache. If ssh's answer could
-// not be cached, the text includes the reason.
+// Origin returns a text for -v that says whether the configuration came from `ssh -G` or from the cache. If the
+// configuration could not be cached, the text says why.
 func (c *Config) Origin() string { return c.origin }
 
 // Warnings returns the warnings that ssh printed.
@@ -279,7 +279,7 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 	return c, nil
 }
 
-// asDump returns the values that are known without ssh, in the format of ssh -G.
+// asDump formats c as ssh -G would print it. It is used when ssh is not available.
 func (c *Config) asDump() dump {
 	var b strings.Builder
 	line := func(keyword, value string) { fmt.Fprintf(&b, "%s %s\n", keyword, value) }

@@ -63,8 +63,8 @@ func (c *Config) Document() map[string]any {
 	return doc
 }
 
-// supported is the set of keywords that NotHonoured skips, because fleet implements them, ssh has already
-// applied them, or they are irrelevant to fleet.
+// supported lists the keywords that are never reported as ignored (see NotHonoured). Each one is implemented by
+// fleet, already applied by ssh -G, or irrelevant.
 var supported = map[string]bool{
 	"host": true, "hostname": true, "user": true, "port": true,
 	"identityfile": true, "certificatefile": true, "identitiesonly": true, "identityagent": true,
@@ -77,8 +77,7 @@ var supported = map[string]bool{
 	"serveraliveinterval": true, "serveralivecountmax": true, "sendenv": true, "setenv": true, "forwardagent": true,
 	"canonicaldomains": true, "canonicalizefallbacklocal": true, "canonicalizehostname": true, "canonicalizemaxdots": true,
 	"canonicalizepermittedcnames": true, "ignoreunknown": true, "tag": true,
-	// fleet never asks for a password and never draws a picture of a key, so these have
-	// no effect.
+	// These have no effect, because fleet never prompts for a password or displays a key as ASCII art.
 	"batchmode": true, "numberofpasswordprompts": true, "visualhostkey": true, "loglevel": true,
 	// fleet never writes known_hosts files.
 	"hashknownhosts": true, "updatehostkeys": true,
@@ -89,7 +88,7 @@ func (c *Config) NotHonoured() []Line {
 	var out []Line
 	for _, l := range c.dump.lines {
 		if _, seconds, _ := strings.Cut(l.Value, " "); l.Keyword == "rekeylimit" && seconds != "" && seconds != "0" {
-			l.Value = "default " + seconds // fleet honours the amount of data, but not the time
+			l.Value = "default " + seconds // fleet honours RekeyLimit's data limit, but not its time limit
 			out = append(out, l)
 		}
 		if supported[l.Keyword] || slices.Contains(c.defaults.all(l.Keyword), l.Value) || isNone(l.Value) && !c.defaults.has(l.Keyword) {

@@ -80,10 +80,10 @@ func (d dump) yes(keyword string) bool {
 
 func isNone(s string) bool { return strings.EqualFold(s, "none") }
 
-// splitFiles splits a value that lists files on one line. ssh -G puts single spaces between
-// them and quotes nothing, so a name with a space looks like two names. A part that does not
-// start like a path therefore belongs to the name before it. If the first name is relative, the
-// value is split at every space.
+// splitFiles splits a value that lists files on one line. ssh -G puts single spaces between them and quotes
+// nothing, so a name with a space looks like two names. splitFiles therefore joins a word to the previous name
+// unless the word looks like the start of a path. If the first name is relative, the value is split at every
+// space.
 func splitFiles(value string) []string {
 	pieces := strings.Split(value, " ")
 	if !startsFile(pieces[0]) {

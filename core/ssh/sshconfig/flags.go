@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Flags are the ssh options that every command with a HOST accepts.
+// Flags are the ssh options accepted by every command that takes a HOST argument.
 type Flags struct {
 	ConfigFile string   // -F; as in ssh, "none" reads no file
 	Identities []string // -i

@@ -17,9 +17,9 @@ const (
 
 var unquote = strings.NewReplacer(`"`, "", `'`, "", `\`, "")
 
-// line adds to the digest all files and variables that one line of f refers to. It strips quotes and
-// backslashes before looking for keywords and variables. This may disable caching for a harmless line, but it
-// never misses an Include, a program or a variable.
+// line scans one configuration line for references to files and variables, and adds them to the cache key. It
+// strips quotes and backslashes before looking for keywords and variables. This may disable caching for a
+// harmless line, but it never misses an Include, a program or a variable.
 func (v *inputs) line(line string, in source, f *file) error {
 	bare := strings.TrimLeft(unquote.Replace(line), blank+"=")
 	if bare == "" || bare[0] == '#' {
@@ -56,7 +56,7 @@ func (v *inputs) line(line string, in source, f *file) error {
 	return nil
 }
 
-// variables adds to the digest the value of each ${NAME} or $NAME in text.
+// variables finds each ${NAME} or $NAME in text and adds the variable's value to the cache key.
 func (v *inputs) variables(text string) {
 	for {
 		_, rest, found := strings.Cut(text, "$")
@@ -142,7 +142,7 @@ func programsOf(criteria []string) (programs int, err error) {
 	return programs, nil
 }
 
-// include adds to the digest all files that match one Include argument.
+// include finds the files that match one Include argument and adds them to the cache key.
 func (v *inputs) include(name string, in source) error {
 	if name == "" || strings.Contains(name, `\`) {
 		return errNotCached("the configuration has an Include that fleet cannot read reliably")
@@ -150,10 +150,9 @@ func (v *inputs) include(name string, in source) error {
 	names := []string{name}
 	in.depth++
 	if strings.ContainsAny(name, "%$") {
-		// Since OpenSSH 9.9, ssh expands tokens and variables here. An older ssh looks for a file with
-		// the unexpanded name. This function therefore adds both files. Only ssh knows the values of some
-		// tokens for certain. If fleet expands a token differently, compareTrace notices that ssh has
-		// read another file.
+		// OpenSSH 9.9 and later expand tokens and variables in an Include path, but older versions use the path
+		// literally, so add both forms. fleet may expand some tokens differently from ssh. In that case
+		// compareTrace sees that ssh read an unexpected file, and the result is not cached.
 		if strings.Contains(name, "%") && strings.ContainsAny(name, wildcards) {
 			return errNotCached("the configuration has an Include with tokens and wildcards")
 		}
@@ -328,7 +327,8 @@ func (v *inputs) covers(pattern string) bool {
 	return true
 }
 
-// unchanged reports whether all files have the same stamps as in an earlier result of readInputs.
+// unchanged reports whether the metadata of every file is the same as in "before", an earlier result of
+// readInputs.
 func (v *inputs) unchanged(before *inputs) bool {
 	if len(v.stamps) != len(before.stamps) {
 		return false

@@ -26,8 +26,8 @@ const (
 	// maxFile is the maximum file size in bytes.
 	maxFiles = 512
 	maxFile  = 1 << 20
-	// settleTime is how long all files must have been unchanged before an answer is cached. It is
-	// longer than the clock tick of any file system.
+	// settleTime is the minimum time since the last change to any input file before ssh's output may be cached.
+	// It exceeds the timestamp resolution of any file system.
 	settleTime = 3 * time.Second
 )
 
@@ -46,7 +46,7 @@ type inputs struct {
 	defaults   *defaults // nil if ssh's defaults are not cached
 
 	files    map[fileID]*file
-	stamps   map[string]stamp // the stamps of all files and directories that were read, by name
+	stamps   map[string]stamp // metadata of each file and directory that was read, by path
 	logLevel bool             // the configuration or an option sets LogLevel
 
 	sum       hash.Hash
@@ -67,10 +67,10 @@ type fileID [2]uint64
 type file struct {
 	optional bool // ssh might not read this file
 	programs int  // how many Match exec criteria the file contains
-	read     bool // ssh has read it
+	read     bool // ssh reported reading this file
 }
 
-// stamp identifies a file and its last change.
+// stamp holds the metadata used to detect that a file was modified or replaced.
 type stamp struct {
 	id           fileID
 	ctime, mtime int64 // in nanoseconds
@@ -123,8 +123,8 @@ func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 	return v
 }
 
-// program adds the ssh program, the account and the system to the digest. A script with the name
-// ssh could do anything, so answers are cached only if ssh is a binary.
+// program adds the ssh binary, the user account and the system settings to the cache key. It disables caching
+// if ssh is a wrapper script, because a script's output could depend on anything.
 func (v *inputs) program(program string) error {
 	for _, name := range append([]string{program}, systemFiles...) {
 		if err := v.stat(name); err != nil {
@@ -152,8 +152,8 @@ func (v *inputs) program(program string) error {
 	if _, err := io.ReadFull(f, head); err != nil || !isMachineCode(head) {
 		return errNotCached("the ssh program is a script")
 	}
-	// If ssh is a link to a program with another name, such as a sandbox, the answer also depends on
-	// that program's own configuration.
+	// If ssh is a symlink to a different program, such as a sandbox launcher, the output also depends on that
+	// program's configuration.
 	if real, err := filepath.EvalSymlinks(program); err != nil || filepath.Base(real) != "ssh" {
 		return errNotCached("the ssh program is a link to another program")
 	}
@@ -284,8 +284,7 @@ func (v *inputs) read(path string) ([]byte, error) {
 		v.add("empty", path)
 		return nil, nil
 	}
-	// Check the type before opening the file, because opening a pipe could take data from the
-	// pipe.
+	// Check the file type first, because reading a pipe would consume data that is meant for ssh.
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		v.stamps[path] = stamp{missing: true}
@@ -325,8 +324,8 @@ func (v *inputs) read(path string) ([]byte, error) {
 	return append(content, '\n'), nil
 }
 
-// oldEnough reports whether every file was last changed more than settleTime ago. Only then is it
-// certain that the next change gives the file a different time.
+// oldEnough reports whether every file was last changed more than settleTime ago. A newer file could be
+// modified again without its timestamp changing.
 func (v *inputs) oldEnough(now time.Time) bool {
 	for _, s := range v.stamps {
 		if !s.missing && now.Add(-settleTime).UnixNano() < max(s.ctime, s.mtime) {

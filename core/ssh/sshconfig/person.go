@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Person holds the environment and working directory in which a person ran a command. fleet-host runs ssh
-// with both, so that fleet-host gets the same answer as the command itself would.
+// Person holds the environment and working directory in which a person ran a command. fleet-host uses them when
+// it runs `ssh -G` for that command, so that both programs see the same configuration.
 type Person struct {
 	Environ []string
 	Dir     string

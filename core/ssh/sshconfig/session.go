@@ -16,7 +16,7 @@ type Session struct {
 func (r Resolver) Session(c *Config) Session {
 	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
 	for _, pattern := range c.dump.all("sendenv") {
-		if strings.IndexAny(pattern, "*?") == 0 { // a leading wildcard could replace HOME and PATH, and no AcceptEnv filters them here
+		if strings.IndexAny(pattern, "*?") == 0 { // a leading wildcard could override HOME and PATH, since sshd's AcceptEnv does not apply
 			continue
 		}
 		for _, kv := range r.environ() {

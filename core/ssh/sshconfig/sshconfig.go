@@ -53,18 +53,17 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// Resolver resolves destinations.
+// Resolver looks up the effective SSH configuration for a destination.
 type Resolver struct {
 	Getenv func(string) string
 	// Cache stores the answers of ssh -G. If it is nil, no answers are stored.
 	Cache *Cache
-	// Person is set if this process resolves destinations for a command that was started in another
-	// process. Otherwise it is nil.
+	// Person supplies the environment and working directory when resolving on behalf of another process. If it
+	// is nil, the Resolver uses those of the current process.
 	Person *Person
 }
 
-// ErrNoSSH is in the error chain if there is no ssh program and the destination needs
-// one.
+// ErrNoSSH means that ssh is needed to resolve the destination, but is not installed. It may be wrapped.
 var ErrNoSSH = errors.New("no ssh program in PATH")
 
 // errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like ErrNoSSH.
@@ -79,8 +78,8 @@ func noSSH(what string, why error) error {
 	return f.WithHint("install the OpenSSH client, or use user@host:port")
 }
 
-// Resolve returns how ssh would connect to the destination. Like ssh, it returns an
-// error if a value cannot be expanded.
+// Resolve returns the configuration that ssh would use for the destination. Like ssh, it returns an error if a
+// value cannot be expanded.
 func (r Resolver) Resolve(ctx context.Context, dest string, f Flags) (*Config, error) {
 	c, err := r.resolve(ctx, dest, f, false)
 	if err != nil {

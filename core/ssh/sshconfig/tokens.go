@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// Sets of tokens, from the section TOKENS of ssh_config(5).
+// The % tokens that options accept, as listed under TOKENS in ssh_config(5).
 const (
 	tokensCommon = "%CdhijkLlnpru"
 	// tokensProxy lists the tokens allowed in ProxyCommand and ProxyJump. ssh also accepts %k, which the
@@ -144,8 +144,8 @@ func isVariableRune(r rune) bool {
 	return r == '_' || r >= 'A' && r <= 'Z' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9'
 }
 
-// command expands ProxyCommand, which a shell runs. Like OpenSSH since 9.6, it refuses
-// a host or user that is unsafe in a shell.
+// command expands the tokens in a ProxyCommand. A shell runs the result, so host and user names with shell
+// metacharacters are rejected, as in OpenSSH 9.6 and later.
 func (p *expander) command(s string) (string, error) {
 	for _, v := range []string{p.hostName, p.alias, p.userName} {
 		if unsafe(v) {
@@ -239,9 +239,8 @@ func localHost() string {
 	return h
 }
 
-// homeOf extracts the account's home directory from ssh's default for UserKnownHostsFile. ssh
-// gets the directory from the name service, which also has accounts that are not in
-// /etc/passwd.
+// homeOf extracts the home directory from ssh's default value for UserKnownHostsFile. This works even for
+// accounts that are not in /etc/passwd, because ssh queries the system's name service.
 func homeOf(userKnownHosts string) string {
 	first, ok := strings.CutSuffix(userKnownHosts, "/known_hosts2")
 	if !ok || len(first) < 2 {

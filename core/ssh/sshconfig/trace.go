@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// trace is what `ssh -vvv` reports about the files and programs that it has used for its answer.
+// trace records which configuration files ssh read and whether it ran any programs, according to `ssh -vvv`.
 type trace struct {
 	version string   // the version of ssh and its libraries
 	read    []string // the configuration files that ssh read, including repeats
-	missing []string // the patterns of Includes that match no file
+	missing []string // Include patterns that matched no file
 	ran     bool     // a Match exec ran a program
 	skipped int      // how many Match exec programs ssh skipped because other criteria did not match
 }

@@ -16,7 +16,7 @@ import (
 // logins usually end soon, so it helps to wait and try again.
 var retryWaits = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 
-// HungUpHint is the hint if the server hung up at every attempt.
+// HungUpHint is the hint to show when the server closed the connection on every attempt.
 const HungUpHint = "too many logins may be in progress (MaxStartups in its configuration), or the server refuses this address; try again in a moment"
 
 // HungUp is the error for a server that hung up before identifying itself. The Said field holds the last line
@@ -33,7 +33,8 @@ func (h *HungUp) Error() string {
 	return hungUpWords + " and sent " + strconv.Quote(h.Said)
 }
 
-// SaysHungUp reports whether a text from another process describes a HungUp.
+// SaysHungUp reports whether an error message contains HungUp's text. Use it for errors from another process,
+// which arrive as plain strings.
 func SaysHungUp(words string) bool { return strings.Contains(words, hungUpWords) }
 
 // Retry calls try() up to five times, pausing between attempts. It retries only errors for which hungUp()

@@ -35,11 +35,11 @@ type Login struct {
 
 // Refusal describes how a server refused a login. The handshake error wraps it.
 type Refusal struct {
-	// Methods are the methods that the server accepts, by their names in RFC 4252.
+	// Methods lists the authentication methods that the server accepts, named as in RFC 4252.
 	Methods []string
 	// Partial is true if the server accepted a key and requires another method as well.
 	Partial bool
-	// Keys is the number of keys that could be offered.
+	// Keys is the number of keys that the client had available.
 	Keys int
 	// Unsigned holds the signing errors for keys that the server would have accepted.
 	Unsigned []error
