@@ -151,8 +151,7 @@ func (f *inFile) reopen() bool {
 	return true
 }
 
-// leave closes a file that could not be finished. It removes the temporary file, unless the
-// file is worth keeping for the next attempt.
+// leave closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
 func (f *inFile) leave() {
 	f.file.Close()
 	if f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping) {
@@ -225,8 +224,8 @@ type blockJob struct {
 	frame []byte // the payload of the Block frame
 }
 
-// expect parses and checks a Block frame. If the file has failed already, the returned job has no
-// file.
+// expect parses and checks a Block frame. If the block belongs to a file that has already failed, the returned
+// job is empty.
 func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 	fl := fields{p: p}
 	id, index, sum, data := fl.u32(), fl.count(), fl.hash(), fl.rest()
@@ -266,8 +265,8 @@ const (
 	blocksAhead = 2
 )
 
-// later handles a Block frame from the main connection. It gives the block to a writer, together
-// with the buffer of the frame.
+// later queues a Block frame from the main connection for a writer goroutine, which takes ownership of the
+// frame's buffer.
 func (r *Receiver) later(p []byte) error {
 	j, err := r.expect(p)
 	if err != nil || j.f == nil {
@@ -337,8 +336,8 @@ func (r *Receiver) write(j blockJob) error {
 	return r.ack()
 }
 
-// write writes a block. If the source has holes, write skips pages of zeros, so that the copy has holes
-// too. It skips nothing in blocks that an earlier attempt may have written.
+// write writes one block. If the source file is sparse, all-zero pages are skipped to keep the copy sparse. A
+// block that may hold data from an earlier attempt is always written in full.
 func (f *inFile) write(index int64, data []byte) error {
 	at := index * BlockSize
 	holes := f.sparse && index >= f.there
@@ -385,7 +384,7 @@ func (f *inFile) done(first, count int64) error {
 	return nil
 }
 
-// span handles Keep and Hole frames, which stand for blocks whose content the sender does not send.
+// span handles Keep and Hole frames. Both describe a range of blocks without carrying its content.
 func (r *Receiver) span(t Type, p []byte) error {
 	id, first, count, err := parseRange(t, p)
 	if err != nil {
@@ -448,7 +447,7 @@ func (r *Receiver) spoil(f *inFile, err error) error {
 	return nil
 }
 
-// ended handles End and Drop frames. Blocks can still arrive on additional connections.
+// ended handles End and Drop frames. Some of the file's blocks may arrive later, over other connections.
 func (r *Receiver) ended(t Type, p []byte) error {
 	id, err := parseID(p)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// RelayOptions holds the callbacks of a Relay. Several goroutines call them.
+// RelayOptions holds Relay's callbacks. They must be safe for concurrent use.
 type RelayOptions struct {
 	Trouble  func(Problem)            // called for each file or directory that is not copied
 	Progress func(files, bytes int64) // called with the number of files and bytes written so far
@@ -58,7 +58,7 @@ func pass(from, to *lane, look func(Type, []byte) error) error {
 		if err != nil {
 			return err
 		}
-		if t == Noop { // each connection sends its own Noop frames
+		if t == Noop { // do not forward keepalives: each connection generates its own
 			continue
 		}
 		if err := to.put(func(b []byte) []byte { return AppendRaw(b, t, p) }); err != nil {

@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Problem is a file or directory that was not copied, and the reason.
+// Problem describes why a file or directory was not copied.
 type Problem = wire.CopyProblem
 
 // Result holds the totals of a copy, as reported by the receiver.
@@ -16,7 +16,7 @@ type Result struct {
 	Links       int64 `json:"links"`
 	Bytes       int64 `json:"bytes"` // total size of the finished files
 	Kept        int64 `json:"kept"`  // the part of Bytes that an earlier attempt had copied
-	// Error is the reason if the copy ended early, and nil otherwise.
+	// Error says why the copy was aborted. It is nil if the copy ran to the end.
 	Error *wire.ErrorDetail `json:"error,omitempty"`
 }
 

@@ -20,8 +20,8 @@ const (
 	// aheadMost is how many items the walk can queue before Run sends them. An item is a large
 	// file, the end of a directory, or a group of small files.
 	aheadMost = 64
-	// handful is how many small files of a directory are queued as one group. Waking the goroutine
-	// that reads them takes about as long as reading one file.
+	// handful is the number of small files queued as one batch. Batching helps because waking the reader
+	// goroutine takes about as long as reading one file.
 	handful = 16
 	// aheadLarge is the maximum number of large files that the sender has announced but not sent
 	// yet.
@@ -97,8 +97,8 @@ func (s *Sender) AddLane(conn net.Conn) error {
 			if err == nil && t == Noop {
 				continue
 			}
-			// The receiver closes all connections at the end of a copy, so its result may still arrive on
-			// the main connection.
+			// Do not fail yet. The receiver also closes this connection after a successful copy, and its result
+			// may still be on the way over the main connection.
 			select {
 			case <-s.ctx.Done():
 			case <-time.After(resultDelay):
@@ -144,8 +144,7 @@ func (s *Sender) Run() (Result, error) {
 	return *result, nil
 }
 
-// items returns the queued items. If the queue is empty, it flushes the gathered frames before it
-// waits.
+// items iterates over the queue. Before blocking on an empty queue, it flushes any buffered frames.
 func (s *Sender) items() iter.Seq[item] {
 	return func(yield func(item) bool) {
 		for {
@@ -276,8 +275,8 @@ type outDir struct {
 	path string
 
 	mu   sync.Mutex
-	uses int  // the directory is closed when this becomes 0
-	lent bool // the directory belongs to the caller of NewSender and is not closed
+	uses int  // reference count; the directory is closed when it reaches 0
+	lent bool // NewSender's caller owns the directory, so the Sender must not close it
 
 	found []smallFile // small files that are not queued yet
 }
@@ -402,9 +401,9 @@ func (l *leaving) send(s *Sender) error {
 	return s.main.put(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
 }
 
-// regular queues a regular file. A large file is announced before it is queued. When a copy is resumed,
-// every file is announced, so that the receiver can skip the files that it already has. d is nil if the
-// file is the source itself.
+// regular queues a regular file. A large file is announced before it is queued. When a copy is resumed, every
+// file is announced, so that the receiver can skip the files that it already has. d is nil when copying a
+// single file.
 func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	if d != nil && st.Size <= MaxSmall && !s.o.Again {
 		if d.found = append(d.found, smallFile{name, st}); len(d.found) < handful {
@@ -451,7 +450,7 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 // smallFile is a file that fits into one frame.
 type smallFile struct {
 	name string
-	st   *unix.Stat_t // the file's status when the walk found it
+	st   *unix.Stat_t // the stat result from the directory walk
 }
 
 // smallFiles is a group of small files in one directory.

@@ -16,19 +16,19 @@ import (
 // outFile is a large file that was announced to the receiver.
 type outFile struct {
 	largeFrame
-	dir  *outDir // the directory of the file; nil if the file is the source itself
+	dir  *outDir // the parent directory; nil when copying a single file
 	path string
 	name string
 	file *os.File
 	was  version // the file's version before it was read
 
 	verdict chan byte     // the receiver's answer
-	haveAll chan struct{} // all requested hashes have arrived
+	haveAll chan struct{} // signals that all requested hashes have arrived
 
 	// Sender.mu protects the fields below.
 	answered bool   // the receiver has answered
 	there    int64  // number of blocks that the receiver has from an earlier attempt
-	wanted   int64  // the last Ask requested the hashes of the blocks from haveFrom to wanted-1
+	wanted   int64  // end (exclusive) of the block range requested by the last Ask frame
 	haveFrom int64  // index of the first block whose hash is in `have`
 	have     []byte // hashes of the receiver's blocks, one after the other
 }
@@ -195,8 +195,7 @@ func (s *Sender) fetch(ctx context.Context, o *outFile, index int64) error {
 	}
 }
 
-// spans divides a file into ranges of blocks that are holes and ranges that have content. It calls
-// each() for every range, in order.
+// spans splits a file into runs of holes and runs of data blocks, and calls each() for every run in order.
 func (s *Sender) spans(o *outFile, each func(hole bool, first, count int64) error) error {
 	count := blocks(o.size)
 	if !o.sparse {

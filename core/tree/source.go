@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Files opens the path of a source or destination. It is Local, or an *os.Root, which refuses
-// paths outside its directory. Files follows the symbolic links in the path. Everything below
-// the path is opened relative to an open directory instead, without following links.
+// Files opens the top-level path of a source or destination, following symbolic links. Use Local for
+// unrestricted access, or an *os.Root to confine paths to one directory. Entries below the top level do not go
+// through Files: they are opened relative to their parent directory, without following links.
 type Files interface {
 	Lstat(name string) (fs.FileInfo, error)
 	Stat(name string) (fs.FileInfo, error)

@@ -10,7 +10,7 @@ const (
 	// after the last occurrence of TEXT in the log.
 	PathLogs    = "/v1/logs"
 	PathStop    = "/v1/stop"    // POST StopRequest
-	PathStart   = "/v1/start"   // removes the latch
+	PathStart   = "/v1/start"   // removes the latch file that keeps the agent stopped
 	PathUpdate  = "/v1/update"  // POST UpdateRequest
 	PathRestart = "/v1/restart" // agentd executes the installed version in place (execve), keeping its process ID
 	PathDrain   = "/v1/drain"   // agentd starts no new sessions
@@ -21,8 +21,8 @@ const (
 	PathReload = "/v1/reload" // reads the credential files again; on the mint socket only
 )
 
-// HeaderAfter is set in a PathLogs response that starts after the text given in the "after" query parameter.
-// Older agents ignore the parameter and omit the header.
+// HeaderAfter is a response header for PathLogs. It confirms that the agent applied the "after" query
+// parameter. Older agents ignore the parameter and omit the header.
 const HeaderAfter = "Fleet-After"
 
 // Error codes that the agent's socket API returns.
@@ -61,15 +61,16 @@ type Identity struct {
 	Credential string       `json:"credential"` // one of the Credential constants
 	Generation int64        `json:"generation"`
 	Row        *IdentityRow `json:"row"` // null until a check has succeeded
-	// OrderAudience is the audience that orders for this machine must name (R37).
+	// OrderAudience is the value that an order must have in its "audience" field for this machine to accept it
+	// (R37).
 	OrderAudience string `json:"order_audience"`
-	// OrderRecipient is the public key that orders for this machine are encrypted for (R39). It is
-	// empty if the agent is too old for orders.
+	// OrderRecipient is the public key used to encrypt orders for this machine (R39). It is empty if the agent
+	// is too old to support orders.
 	OrderRecipient string `json:"order_recipient,omitempty"`
 	Version        string `json:"version"` // the version of agentd
 }
 
-// IdentityRow is the machine record that the plane named in its last answer to a check.
+// IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check.
 type IdentityRow struct {
 	Machine     string  `json:"machine"`
 	ConfirmedAt Time    `json:"confirmed_at"`
@@ -113,13 +114,13 @@ type AgentStatus struct {
 	Listen   string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
 }
 
-// LastCheck is the result of the last check.
+// LastCheck is the result of the agent's most recent check with the plane.
 type LastCheck struct {
 	At        Time    `json:"at"`
 	AgeS      float64 `json:"age_s"` // the time since At, unaffected by changes to the wall clock
 	OK        bool    `json:"ok"`
 	Error     string  `json:"error,omitempty"` // contains no secret
-	URL       string  `json:"url,omitempty"`   // where the check went: the plane's URL, or its listener for mutual TLS
+	URL       string  `json:"url,omitempty"`   // the URL that the check was sent to (the plane's main or mutual TLS address)
 	NextInS   float64 `json:"next_in_s"`       // the time from At to the next check
 	IntervalS float64 `json:"interval_s"`      // the interval at which the machine sends checks
 	OKAt      *Time   `json:"ok_at"`           // when a check last succeeded
@@ -138,15 +139,15 @@ type TokenMinted struct {
 	ExpiresAt Time   `json:"expires_at"`
 }
 
-// StopRequest is the body of POST /v1/stop. With ReasonPerson, agentd creates the
-// latch and exits. With ReasonUpdate or ReasonRestart, agentd keeps running and
-// reports this reason when the service manager stops it.
+// StopRequest is the body of POST /v1/stop. With ReasonPerson, agentd creates the latch file, so that it stays
+// stopped, and exits. With ReasonUpdate or ReasonRestart, agentd only records the reason, and reports it later
+// when the service manager stops the process.
 type StopRequest struct {
 	Reason string `json:"reason"`
 }
 
-// UpdateRequest is the body of POST /v1/update. The agent switches to another
-// installed version, and keeps it only if the plane answers a check.
+// UpdateRequest is the body of POST /v1/update. The agent switches to another installed version. It rolls back
+// if the new version cannot complete a check with the plane.
 type UpdateRequest struct {
 	Artifact string `json:"artifact"` // content hash of the version
 	// WithinS is how long the new version has to complete a check before the agent rolls back. 0 selects the

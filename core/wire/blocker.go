@@ -6,13 +6,12 @@ const (
 	SeverityWarn  = "warn"
 )
 
-// Limits on the blockers in one check, so that they fit into MaxCheckBody. Machines send no more
-// than this, and the plane stores no more than this.
+// Limits on the blockers in one check, so that they fit into MaxCheckBody. Both the machine and the plane
+// enforce them.
 const (
 	MaxBlockers = 64
-	// MaxBlockerText limits Detail and Remedy. A machine counts bytes, and the plane counts
-	// characters. A text never has more characters than bytes, so the plane accepts every text
-	// that a machine sends.
+	// MaxBlockerText is the maximum length of Blocker.Detail and Blocker.Remedy. Machines measure it in bytes
+	// and the plane in characters, so the plane's limit is never the stricter one.
 	MaxBlockerText = 400
 )
 

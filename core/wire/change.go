@@ -15,11 +15,12 @@ const CodeSignatureRequired = "signature_required"
 // HeaderSignature is the request header that contains a ChangeSignature.
 const HeaderSignature = "Fleet-Signature"
 
-// Change identifies a request that changes access rights (R8). A person signs it with their SSH key. The
-// signature is sent in a header and not in the body, because older planes refuse unknown fields in a body.
+// Change describes an API request that modifies access rights, which a person must sign with their SSH key
+// (R8). The signature is sent in a header and not in the body, because older planes refuse unknown fields in a
+// body.
 type Change struct {
 	Method string
-	Path   string // as ChangePath returns it
+	Path   string // normalized by ChangePath
 	Body   [sha256.Size]byte
 }
 
@@ -28,8 +29,8 @@ func ChangeOf(method, path string, body []byte) Change {
 	return Change{Method: method, Path: ChangePath(path), Body: sha256.Sum256(body)}
 }
 
-// ChangePath returns the form of a request path that is signed. For a transfer, it replaces the machine ID
-// with "*", so that one signature can transfer many machines to the same person.
+// ChangePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
+// "*", so that one signature can cover the transfer of many machines to the same person.
 func ChangePath(path string) string {
 	id, ok := strings.CutPrefix(path, PathMachines+"/")
 	if id, transfer := strings.CutSuffix(id, "/transfer"); ok && transfer && IsMachineID(id) {

@@ -17,15 +17,14 @@ const (
 // MaxCheckBody limits the body of a check, in bytes.
 const MaxCheckBody = 64 << 10
 
-// MaxInterval is the longest time between two checks that a machine accepts from the plane (R9).
+// MaxInterval is the longest check interval that the plane can assign to a machine (R9).
 const MaxInterval = time.Hour
 
 // MaxAnswer limits every answer that a machine reads from the plane, in bytes.
 const MaxAnswer = 256 << 10
 
-// CheckHeader is the content of the Fleet-Check header. It holds the values that
-// change with every check, so that the plane does not have to decode a body that
-// has not changed.
+// CheckHeader is the content of the Fleet-Check header. It holds the values that differ on every check. The
+// body then usually stays the same, and the plane can skip decoding it.
 type CheckHeader struct {
 	Instance string    // identifies one run of agentd: 1 to 32 characters of [a-z0-9]
 	Seq      uint64    // the number of this check since agentd started, from 1
@@ -116,13 +115,13 @@ const (
 	ReasonPerson  = "person"  // a person stopped the agent
 	ReasonUpdate  = "update"  // an update or a rollback starts another version
 	ReasonRestart = "restart" // the same version starts again
-	ReasonHandoff = "handoff" // a restart starts another version, for example the old one after a failed update
+	ReasonHandoff = "handoff" // agentd restarts into a different version, for example after a failed update
 	ReasonSignal  = "signal"  // a shutdown, a reboot, a logout or another process ended the agent
 	ReasonRevoked = "revoked" // the plane reported that the machine was deleted
 )
 
-// CheckBody is the body of POST /v1/check. All of it is for display. Nothing in it decides who the
-// caller is or what the caller is allowed to do (R13).
+// CheckBody is the body of POST /v1/check. It is informational: the plane never uses it to authenticate or
+// authorize the caller (R13).
 type CheckBody struct {
 	Boot           string          `json:"boot,omitempty"` // the kernel's boot ID
 	Name           string          `json:"name,omitempty"` // the host name: a suggestion for the display name (R14)
@@ -131,16 +130,16 @@ type CheckBody struct {
 	Arch           string          `json:"arch,omitempty"`            // as in GOARCH
 	Scope          string          `json:"scope,omitempty"`           // user | system
 	ServiceManager string          `json:"service_manager,omitempty"` // a plugin's name, such as systemd
-	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check goes to: the plane's, or its listener for mutual TLS
+	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check is sent to (the plane's main or mutual TLS address)
 	Lifecycle      Lifecycle       `json:"lifecycle"`
 	Readiness      *CheckReadiness `json:"readiness"` // null before the first probe run, so the plane keeps its stored blockers (R15)
-	// The "own" field marks Readiness as a partial report. Until the probes have run once, agentd knows only
-	// the blockers that it detects itself, such as "draining". This field lists the codes of all such
-	// blockers that agentd has raised since it started. Readiness holds the ones that still apply, or is null
-	// if none do. The plane replaces only the stored blockers with these codes and keeps the rest (R15).
+	// The "own" field is set only before the first probe run, when Readiness is incomplete. It lists the code
+	// of every blocker that agentd itself has raised since it started, such as "draining". Readiness holds
+	// those that still apply, or is null if none do. The plane updates only the blockers with these codes, and
+	// keeps its other stored blockers (R15).
 	Own  []string         `json:"own,omitempty"`
-	Echo Requests         `json:"echo,omitzero"`  // the requests that the machine has answered
-	Have map[string]int64 `json:"have,omitempty"` // the version of each kind of material that the machine uses
+	Echo Requests         `json:"echo,omitzero"`  // acknowledges the plane's requests that the machine has completed
+	Have map[string]int64 `json:"have,omitempty"` // the material versions in use on the machine, by kind
 	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine.
 	Signers  []string  `json:"signers,omitempty"`
 	Capacity *Capacity `json:"capacity,omitempty"` // omitted until the first measurement
@@ -156,7 +155,7 @@ type CheckBody struct {
 // same body with every check.
 type Capacity struct {
 	CPUs        int     `json:"cpus"`
-	Load        float64 `json:"load"`              // the average number of running processes over five minutes
+	Load        float64 `json:"load"`              // the five-minute load average
 	MemoryBytes int64   `json:"memory_free_bytes"` // memory that new processes can use
 	DiskBytes   int64   `json:"disk_free_bytes"`   // free space for the data directory
 	Sessions    int     `json:"sessions"`          // running sessions, excluding orders
@@ -181,20 +180,19 @@ const (
 	RequestRotate = "rotate"
 )
 
-// Requests holds the plane's requests to a machine. Each value is the time when the request was
-// made. Null means that there is no request. After the machine has answered a request, it echoes
-// the same time (R16).
+// Requests holds the plane's requests to a machine. Each request is identified by the time it was made, and is
+// omitted if none is pending. The machine acknowledges a completed request by sending that time back (R16).
 type Requests struct {
 	Logs   *time.Time `json:"logs,omitempty"`   // asks for the last lines of agentd's log
 	Rotate *time.Time `json:"rotate,omitempty"` // rotate the credential
 	// RotateKind is the kind of credential that the machine should have after the rotation:
 	// KindBearer or KindMTLS. If empty, the kind stays the same.
 	RotateKind string     `json:"rotate_kind,omitempty"`
-	LogLines   int        `json:"log_lines,omitempty"` // how many lines Logs asks for; 0 means DefaultLogLines
+	LogLines   int        `json:"log_lines,omitempty"` // the number of log lines requested; 0 means DefaultLogLines
 	Probe      *time.Time `json:"probe,omitempty"`     // asks the machine to run its probes
 }
 
-// CheckAnswer answers a check.
+// CheckAnswer is the plane's response to POST /v1/check.
 type CheckAnswer struct {
 	Machine       string           `json:"machine"`
 	Generation    int64            `json:"generation"`               // the credential generation that authenticated this check
@@ -204,6 +202,6 @@ type CheckAnswer struct {
 	Mark          string           `json:"mark"`                     // the machine echoes this value in its next CheckHeader.Mark
 	PlaneTime     time.Time        `json:"plane_time"`               // the plane's clock
 	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
-	Want          map[string]int64 `json:"want,omitempty"`           // the version of each kind of material that the machine should fetch
-	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // the machine may be able to claim a waiting order
+	Want          map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
+	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
 }

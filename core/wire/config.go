@@ -19,11 +19,11 @@ type Setting struct {
 	From     string `json:"from"`   // the name of the flag, variable or file; empty for the other sources
 }
 
-// Values of Setting.Source. An earlier source overrides a later one.
+// Values of Setting.Source, from highest to lowest precedence.
 const (
 	SettingFlag     = "flag"
 	SettingVariable = "variable"
 	SettingFile     = "file"
-	SettingLogin    = "login" // the last login on this computer
+	SettingLogin    = "login" // saved by the last `fleet login` on this computer
 	SettingDefault  = "default"
 )

@@ -35,21 +35,20 @@ type TreeRequest struct {
 	Op   string `json:"op"`
 	ID   string `json:"id"` // the copy's ID: 32 hexadecimal digits that the client chooses
 	Path Bytes  `json:"path,omitempty"`
-	// Base is the source's name. If the destination is an existing directory, the copy gets
-	// this name in it.
+	// Base is the source's base name. It is used when copying into an existing directory.
 	Base Bytes `json:"base,omitempty"`
-	// From is set only if Op is TreeReceive and the source is on a machine too. It is the ID in the
-	// TreeRequest to the sending agent. If one agent gets both requests, it uses From to find the
-	// source, and refuses to copy a directory into itself.
+	// The "from" field is set in the TreeReceive request of a machine-to-machine copy. It holds the ID of the
+	// matching send request. If both requests go to the same agent, the agent uses it to detect an attempt to
+	// copy a directory into itself.
 	From string `json:"from,omitempty"`
-	// As is empty on the first attempt. On a retry, it repeats HeaderTreeAs from the agent's first answer, so
-	// that the files go to the same place.
+	// The "as" field is empty on the first attempt. On a retry, it repeats HeaderTreeAs from the agent's first
+	// answer, so that the files go to the same place.
 	As        string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// Again is true if the client is retrying after a lost connection. If the previous attempt still runs,
-	// the agent ends it first.
+	// The "again" field is true if the client is retrying after a lost connection. If the previous attempt
+	// still runs, the agent ends it first.
 	Again bool `json:"again,omitempty"`
-	// Sum is empty or TreeSumXXH64.
+	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
 }
 
@@ -69,7 +68,7 @@ func IsTreeID(s string) bool {
 // SchemaCopy is the schema of Copy.
 const SchemaCopy = "fleet.copy/v1"
 
-// CopyProblem is a file or directory that was not copied, and the reason.
+// CopyProblem describes why a file or directory was not copied.
 type CopyProblem struct {
 	Path    Bytes  `json:"path"` // the path on the computer where the problem occurred
 	Code    string `json:"code"`

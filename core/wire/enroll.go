@@ -8,7 +8,7 @@ const (
 	PathEnroll     = "/v1/enroll"      // POST EnrollRequest
 	PathEnrollPoll = "/v1/enroll/poll" // asks whether the request was approved
 
-	// A person's program sends a CodeRequest to these paths with POST.
+	// To view, approve or deny an enrollment, a client POSTs a CodeRequest to one of these paths.
 	PathEnrollmentLook    = "/v1/enrollments/look"
 	PathEnrollmentApprove = "/v1/enrollments/approve"
 	PathEnrollmentDeny    = "/v1/enrollments/deny"
@@ -84,15 +84,15 @@ type EnrollReport struct {
 // EnrollAnswer answers an EnrollRequest. The code only identifies the request. It grants no
 // access.
 type EnrollAnswer struct {
-	Code      string  `json:"code"` // as ShowCode returns it
+	Code      string  `json:"code"` // formatted by ShowCode
 	URL       string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
 	ExpiresAt Time    `json:"expires_at"`
 	ExpiresS  float64 `json:"expires_s"` // the time until ExpiresAt
 	PollS     float64 `json:"poll_s"`    // the time to wait between two polls
 }
 
-// Values of EnrollPollAnswer.Status. If the enrollment was denied, has expired or is unknown,
-// the answer is a 401 instead, which is the same in all three cases.
+// Values of EnrollPollAnswer.Status. Denied, expired and unknown enrollments have no status: they all get an
+// identical 401 response.
 const (
 	EnrollWaiting  = "waiting"
 	EnrollApproved = "approved" // returned only once

@@ -3,7 +3,7 @@ package wire
 // General error codes. More specific codes are declared next to the document that they concern. A code never
 // changes, but its message can.
 const (
-	CodeUnauthorized  = "unauthorized" // 401; the answer is the same for everyone
+	CodeUnauthorized  = "unauthorized" // 401; the response never reveals why authentication failed
 	CodeBehind        = "behind"       // 409; the credential is an old generation
 	CodeRevoked       = "revoked"      // 410; the credential's machine was deleted
 	CodeBusy          = "busy"         // 503 or 429, with Retry-After
@@ -30,8 +30,8 @@ type ErrorDetail struct {
 	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
 	Machine string   `json:"machine,omitempty"` // the ID of the deleted machine; set only for CodeRevoked
 	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
-	// Want accompanies CodeNotFound when a machine asks for an unavailable version of a material. It names
-	// the version to fetch instead.
+	// The "want" field names the version to fetch instead when a machine requests a material version that is
+	// unavailable. It is set only for CodeNotFound.
 	Want map[string]int64 `json:"want,omitempty"`
 }
 

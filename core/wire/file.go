@@ -9,7 +9,7 @@ import (
 // so that it can contain any bytes. Relative paths and ~/ are resolved against the account's home directory.
 const PathFiles = "/v1/files/"
 
-// Schemas of files.
+// Schema names for the JSON documents that describe files.
 const (
 	SchemaFile  = "fleet.file/v1"
 	SchemaFiles = "fleet.files/v1"
@@ -17,13 +17,13 @@ const (
 
 // Headers and trailers of uploads and downloads.
 const (
-	// HeaderSHA256 is a trailer, in uploads and downloads: the SHA-256 of the bytes that were sent,
-	// in hexadecimal. If the trailer is missing, the content is incomplete.
+	// HeaderSHA256 is an HTTP trailer on uploads and downloads. It holds the hex-encoded SHA-256 of the
+	// content. If it is missing, the transfer was cut short.
 	HeaderSHA256 = "Fleet-Sha256"
 	// HeaderFile describes the downloaded file. Its value is a FileInfo as query-escaped JSON.
 	HeaderFile = "Fleet-File"
-	// HeaderFileState is a trailer of a download: FileAsItWas, or CodeChanged if the
-	// file changed while the agent read it.
+	// HeaderFileState is an HTTP trailer on downloads. Its value is CodeChanged if the file changed while the
+	// agent was reading it, and FileAsItWas otherwise.
 	HeaderFileState = "Fleet-File-State"
 	FileAsItWas     = "as-it-was"
 )
@@ -95,24 +95,23 @@ func (b *Bytes) UnmarshalJSON(data []byte) error {
 type FileInfo struct {
 	Schema string `json:"schema,omitempty"`
 	Name   Bytes  `json:"name"`           // the last element of the path
-	Path   Bytes  `json:"path,omitempty"` // absolute; left out in a listing, because there it is the directory's path plus Name
+	Path   Bytes  `json:"path,omitempty"` // the absolute path; omitted in directory listings
 	Type   string `json:"type"`
 	Size   int64  `json:"size"` // in bytes
 	Mode   string `json:"mode"` // octal, with setuid, setgid and sticky: 0644, 4755
 	UID    int    `json:"uid"`
 	GID    int    `json:"gid"`
-	// User and Group are the names of UID and GID. They are left out if the machine does not know them.
+	// User and Group are the names that correspond to UID and GID. They are omitted if the lookup fails.
 	User  string `json:"user,omitempty"`
 	Group string `json:"group,omitempty"`
-	// ModifiedAt has a resolution of milliseconds. ETag is different after every change, even
-	// if ModifiedAt is the same.
+	// ModifiedAt has millisecond resolution. To detect changes reliably, compare ETag instead.
 	ModifiedAt Time   `json:"modified_at"`
 	Target     Bytes  `json:"target,omitempty"` // the target of a symbolic link
 	ETag       string `json:"etag"`
 }
 
-// FileLine is one line of a directory listing. The last line has End or Error. If no line has
-// either, the listing is incomplete.
+// FileLine is one line of a streamed directory listing. The last line sets the "end" or "error" field. If no
+// such line arrives, the listing was cut short.
 type FileLine struct {
 	File  *FileInfo    `json:"file,omitempty"`
 	End   bool         `json:"end,omitempty"`

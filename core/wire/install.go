@@ -10,14 +10,14 @@ const (
 // is null if the command ended before the step that sets it.
 type Install struct {
 	Schema   string           `json:"schema"`
-	Host     string           `json:"host"` // as the person wrote it
+	Host     string           `json:"host"` // the SSH destination as typed on the command line
 	Machine  *Machine         `json:"machine"`
 	HostKey  *HostKey         `json:"host_key"`
 	Jumps    []JumpHost       `json:"jumps,omitempty"` // nearest first
 	Artifact *InstallArtifact `json:"artifact"`
 	Steps    []Step           `json:"steps"`
 	Matched  Matched          `json:"matched"`
-	// Error is set only if the document is one of several results.
+	// Error is set only when the command reports on several hosts and this one failed.
 	Error *CLIErrorDetail `json:"error,omitempty"`
 }
 
@@ -41,7 +41,7 @@ type KeyEvidence struct {
 	Kind     string `json:"kind"` // known_hosts | cert-authority | known_hosts_other (the line has another key)
 	File     string `json:"file"`
 	Line     int    `json:"line"`               // counted from 1
-	Expected string `json:"expected,omitempty"` // with known_hosts_other: the fingerprint of the key in the line
+	Expected string `json:"expected,omitempty"` // the fingerprint of the key in the line; set only if Kind is known_hosts_other
 }
 
 // JumpHost is an SSH server that the connection to a machine goes through.
@@ -80,7 +80,7 @@ type Step struct {
 // Test is the result of `fleet test`, which checks whether an install would work.
 type Test struct {
 	Schema  string     `json:"schema"`
-	Host    string     `json:"host"` // as the person wrote it
+	Host    string     `json:"host"` // the SSH destination as typed on the command line
 	OK      bool       `json:"ok"`   // an install would work, though the host key may need to be confirmed first
 	HostKey *HostKey   `json:"host_key"`
 	Jumps   []JumpHost `json:"jumps,omitempty"` // nearest first; if a jump host failed, the list ends with it

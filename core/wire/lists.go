@@ -17,7 +17,7 @@ const (
 	PathOverview = "/v1/overview"
 )
 
-// Schemas of the answers at these paths.
+// Schema names for the responses to completion, name resolution and overview requests.
 const (
 	SchemaWords    = "fleet.words/v1"
 	SchemaResolved = "fleet.resolved/v1"
@@ -26,8 +26,8 @@ const (
 
 // Size limits for a single request or answer.
 const (
-	MaxPage    = 1000   // machines in a page, or words in Words
-	MaxResolve = 10_000 // words in a ResolveRequest
+	MaxPage    = 1000   // maximum machines per page, or completions per response
+	MaxResolve = 10_000 // maximum names per ResolveRequest
 )
 
 // MachinePlace is the position of a machine in a list that is sorted by name and ID. The zero value
@@ -51,8 +51,7 @@ func ParseMachinePlace(s string) (p MachinePlace, ok bool) {
 	return p, IsMachineID(p.ID) && (p.Name == "" || checkWord(p.Name) == nil)
 }
 
-// CanStartMachineID reports whether s could be the beginning of a machine ID, judging only by
-// MachineIDPrefix.
+// CanStartMachineID reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
 func CanStartMachineID(s string) bool {
 	return strings.HasPrefix(s, MachineIDPrefix) || strings.HasPrefix(MachineIDPrefix, s)
 }
@@ -60,7 +59,7 @@ func CanStartMachineID(s string) bool {
 // Words is the sorted list of completions that PathNames and PathLabels return.
 type Words struct {
 	Schema string   `json:"schema"`
-	More   bool     `json:"more"` // there are more matches than Words lists
+	More   bool     `json:"more"` // the list of completions was truncated
 	Words  []string `json:"words"`
 }
 
@@ -69,19 +68,19 @@ type ResolveRequest struct {
 	Words []string `json:"words"` // IDs, names, or prefixes of names
 }
 
-// Resolved answers a ResolveRequest. It leaves out each word that does not name exactly one machine.
+// Resolved is the response to a ResolveRequest. Unknown and ambiguous names are omitted.
 type Resolved struct {
 	Schema string         `json:"schema"`
 	Found  []ResolvedWord `json:"found"`
 }
 
-// ResolvedWord is a word and the machine that it names.
+// ResolvedWord pairs a requested ID, name or name prefix with the matching machine.
 type ResolvedWord struct {
 	Word    string  `json:"word"`
 	Machine Machine `json:"machine"`
 }
 
-// MachineCounts holds the number of machines in each state. The states overlap.
+// MachineCounts holds the number of machines in each state. A machine can be counted under several states.
 type MachineCounts struct {
 	All       int `json:"all"`
 	Present   int `json:"present"`
@@ -103,15 +102,16 @@ type Overview struct {
 	Blocked []MachinePlace `json:"blocked,omitempty"`
 	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
 	Never   []MachinePlace `json:"never,omitempty"`
-	// FailedOrders counts the orders that failed in the last 24 hours and are visible to the caller, up to MaxPage.
+	// FailedOrders is the number of orders that failed in the last 24 hours, capped at MaxPage. It includes
+	// only orders that the caller may see.
 	FailedOrders int `json:"failed_orders"`
-	// Stragglers maps each kind of material to the number of machines that its rotation is waiting for.
+	// Stragglers holds, for each kind of material being rotated, how many machines still use the old version.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed
 }
 
-// OverviewNames is how many machines an Overview names for each state.
+// OverviewNames is the maximum number of machines that an Overview lists per state.
 const OverviewNames = 3
 
 // SimilarNames suggests up to three existing names for a mistyped word, most likely first. A suggestion

@@ -7,7 +7,7 @@ import "time"
 // lines did not all fit.
 const PathLogUpload = "/v1/uploads/logs"
 
-// Limits of a requested log.
+// Limits on the agent logs that machines upload to the plane.
 const (
 	MaxLog          = 256 << 10 // in bytes, both before and after compression
 	DefaultLogLines = 100
@@ -15,7 +15,7 @@ const (
 	LogLife         = 24 * time.Hour // how long people can read an uploaded log
 )
 
-// LogReceipt answers an upload.
+// LogReceipt is the plane's response to a log upload.
 type LogReceipt struct {
 	Machine string `json:"machine"`
 	Stored  bool   `json:"stored"` // false if the log request was already answered or has been superseded
@@ -31,6 +31,6 @@ type Log struct {
 	RequestedAt Time   `json:"requested_at"`
 	UploadedAt  Time   `json:"uploaded_at"`
 	ExpiresAt   Time   `json:"expires_at"`
-	Truncated   bool   `json:"truncated"` // older lines are missing because of MaxLog
+	Truncated   bool   `json:"truncated"` // older lines were dropped to stay within MaxLog
 	Text        string `json:"text"`      // whole lines
 }

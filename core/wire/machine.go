@@ -4,7 +4,7 @@ package wire
 // subpaths /rename, /labels, /requests, /log and /transfer.
 const PathMachines = "/v1/machines"
 
-// Schemas of machines.
+// Schema names for the JSON documents that describe machines.
 const (
 	SchemaMachine     = "fleet.machine/v1"
 	SchemaMachines    = "fleet.machines/v1"
@@ -23,7 +23,7 @@ const (
 const (
 	LifecycleRunning = "running"
 	LifecycleStopped = "stopped" // agentd announced a stop in its last check
-	LifecycleUnknown = "unknown" // the machine became absent while agentd was running
+	LifecycleUnknown = "unknown" // the machine stopped sending checks without announcing a stop
 	LifecycleNever   = "never"   // the machine has never sent a check
 )
 
@@ -31,7 +31,7 @@ const (
 const (
 	Ready            = "ready"
 	Blocked          = "blocked" // at least one blocker has SeverityBlock
-	ReadinessUnknown = "unknown" // this run of agentd has not reported the result of its probes yet
+	ReadinessUnknown = "unknown" // agentd has not reported any probe results since it started
 )
 
 // Machine is what the plane knows about one machine. Presence, lifecycle and
@@ -82,9 +82,8 @@ type MachineCredential struct {
 	IssuedAt    *Time  `json:"issued_at"`    // when the current generation was issued
 	ExpiresAt   *Time  `json:"expires_at"`   // when the certificate expires; null with KindBearer
 	StagedAt    *Time  `json:"staged_at"`    // when the next generation was stored; null unless it is pending
-	// BehindAt is when an old generation was last presented. This happens if the machine's disk
-	// was restored from a backup, or if a copy of the machine runs. The plane loses this time
-	// when it restarts.
+	// BehindAt is when the plane last saw an outdated generation of the credential. This happens if the machine
+	// was restored from a backup or cloned. The value is kept in memory only, so a plane restart resets it.
 	BehindAt *Time `json:"behind_at"`
 	// BarredAt is when someone last presented the machine's bearer token even though the machine uses a
 	// certificate. The token may have been stolen. The plane forgets this time when it restarts.
@@ -98,16 +97,16 @@ type MachineAgent struct {
 	Arch           string `json:"arch"`            // as in GOARCH
 	Scope          string `json:"scope"`           // user | system
 	ServiceManager string `json:"service_manager"` // a plugin's name, such as systemd
-	// CheckURL is where the machine's checks go: the plane's URL, or its listener for mutual TLS.
+	// CheckURL is the URL that the machine sends checks to: the plane's main or mutual TLS address.
 	CheckURL string   `json:"check_url,omitempty"`
-	Answers  []string `json:"answers,omitempty"` // as in CheckBody
-	Proxy    bool     `json:"proxy,omitempty"`   // as in CheckBody
+	Answers  []string `json:"answers,omitempty"` // the optional request kinds that the agent supports
+	Proxy    bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
 }
 
 // MachineOrders counts the machine's orders by state.
 type MachineOrders struct {
 	Waiting int `json:"waiting"`
-	Running int `json:"running"` // orders that the machine has claimed and that have not ended
+	Running int `json:"running"` // orders that are claimed but not yet finished
 }
 
 // MachineRequests holds the time at which each unanswered request was made. A field is null if no such
@@ -115,8 +114,8 @@ type MachineOrders struct {
 type MachineRequests struct {
 	Logs   *Time `json:"logs"`
 	Rotate *Time `json:"rotate"`
-	// RotateKind is the kind of credential that Rotate asks for. It is left out if
-	// the kind stays the same.
+	// RotateKind is the credential kind that the pending rotation switches to. It is omitted if the kind does
+	// not change.
 	RotateKind *string `json:"rotate_kind,omitempty"`
 	Probe      *Time   `json:"probe,omitempty"`
 }
@@ -128,7 +127,8 @@ type Machines struct {
 	// GateRefused is set while the plane refuses requests because of a wrong gate token. Machines
 	// that send a wrong gate token look absent.
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
-	// More is how many matches for MachineFilter.Match were left out, because the plane returns at most 100.
+	// The "more" field is the number of machines omitted from a MachineFilter.Match search, which returns at
+	// most 100.
 	More int `json:"more,omitempty"`
 	// Similar suggests names if no machine matches MachineFilter.Match; see SimilarNames.
 	Similar []string `json:"similar,omitempty"`
@@ -140,8 +140,7 @@ type Machines struct {
 	Next string `json:"next,omitempty"`
 }
 
-// GateRefused counts the requests that the plane refused because of their gate
-// token.
+// GateRefused counts the requests that the plane refused because they lacked a valid gate token.
 type GateRefused struct {
 	Requests int64 `json:"requests"`
 	Since    Time  `json:"since"`
@@ -173,7 +172,7 @@ type RenameRequest struct {
 // LabelRequest is the body of POST /v1/machines/{id}/labels.
 type LabelRequest struct {
 	Set    map[string]string `json:"set,omitempty"`
-	Remove []string          `json:"remove,omitempty"` // keys
+	Remove []string          `json:"remove,omitempty"` // the keys of the labels to remove
 }
 
 // TransferRequest is the body of POST /v1/machines/{id}/transfer.
@@ -188,7 +187,8 @@ type TransferRequest struct {
 // answer to its next check.
 type AskRequest struct {
 	Kind string `json:"kind"` // one of the Request constants
-	// Lines is used only if Kind is "logs". It is at most MaxLogLines. 0 means DefaultLogLines.
+	// Lines is the number of log lines to request, at most MaxLogLines. 0 means DefaultLogLines. It applies
+	// only if Kind is "logs".
 	Lines int `json:"lines,omitempty"`
 	// OlderThanS is used only if Kind is "rotate". A machine gets the request only if its
 	// credential is at least this old, in seconds.
@@ -213,7 +213,7 @@ const (
 
 // DeletionsRequest is the body of POST /v1/deletions.
 type DeletionsRequest struct {
-	Machines []string `json:"machines"` // IDs
+	Machines []string `json:"machines"` // the IDs of the machines to delete
 }
 
 // Deletions answers a DeletionsRequest. It lists only the machines that were deleted. To find out why a
@@ -228,7 +228,7 @@ type Deleted struct {
 	Name          string `json:"name,omitempty"`
 	At            Time   `json:"at"`
 	By            string `json:"by"`             // who deleted it, as in AuditEntry.Actor
-	LastPresented *Time  `json:"last_presented"` // when the machine's credential was last presented, which may be later than At
+	LastPresented *Time  `json:"last_presented"` // when the plane last saw the machine's credential, even after the machine was deleted
 }
 
 // DeletedMachine is the output of `fleet show` for a deleted machine.
@@ -238,8 +238,8 @@ type DeletedMachine struct {
 	Deleted
 }
 
-// MachineLeft is a line of `fleet ls --watch`. It means that the machine was deleted, or that the
-// filter does not select it any more.
+// MachineLeft is the event that `fleet ls --watch` prints when a machine is deleted or no longer matches the
+// filter.
 type MachineLeft struct {
 	Schema string `json:"schema"`
 	ID     string `json:"id"`

@@ -16,8 +16,8 @@ const (
 // SchemaMaterial is the schema of Material.
 const SchemaMaterial = "fleet.material/v1"
 
-// Material is one version of one kind of material. Only a machine with a working
-// credential gets it.
+// Material holds one version of the gate token, the plane's URL or the trust roots. Only authenticated machines
+// can fetch it.
 type Material struct {
 	Schema  string `json:"schema"`
 	Kind    string `json:"kind"`
@@ -38,18 +38,17 @@ const (
 // RotationRequest is the body of POST /v1/rotations/{kind}.
 type RotationRequest struct {
 	Action string `json:"action"`
-	// Leave lists the callers that the rotation does not wait for: machines by their ID, and other
-	// callers by the path that they call. After the rotation, the plane refuses a listed caller
-	// that still uses the old version.
+	// The "leave" field lists callers that the rotation should not wait for. Each entry is a machine ID or, for
+	// callers that are not known machines, a request path. Once the rotation ends, these callers are refused if
+	// they still use the old version.
 	Leave []string `json:"leave,omitempty"`
 	// Drill is used with RotationStart to rehearse a rotation. The plane distributes a temporary
 	// version, and returns to the previous version after at most DrillS seconds.
 	Drill  bool    `json:"drill,omitempty"`
 	DrillS float64 `json:"drill_s,omitempty"`
-	// Statement holds the new URL or root certificates, and Signature is a person's signature over it. Both
-	// are required to rotate these two kinds of material. An abort also needs both fields if any machine may
-	// already have the new value. In that case, the statement restores the previous value under a higher
-	// version.
+	// Statement holds the new URL or root certificates, and Signature is a person's signature over it. Both are
+	// required to start a URL or trust rotation. They are also required to abort one if any machine may already
+	// have switched. The statement for an abort contains the previous value with a higher version number.
 	Statement string `json:"statement,omitempty"`
 	Signature string `json:"signature,omitempty"`
 }
@@ -74,14 +73,13 @@ const (
 // SchemaMaterialRotation is the schema of MaterialRotation.
 const SchemaMaterialRotation = "fleet.material-rotation/v1"
 
-// MaterialRotation describes the current rotation of one kind of material. If none
-// runs, it describes the last one.
+// MaterialRotation describes the running or most recent rotation for one kind of material.
 type MaterialRotation struct {
 	Schema   string `json:"schema"`
 	Kind     string `json:"kind"`
 	State    string `json:"state"`
 	Step     string `json:"step,omitempty"`     // the current step; empty if no rotation runs
-	Back     bool   `json:"back,omitempty"`     // the rotation is returning to the From version, after an abort or a rehearsal
+	Back     bool   `json:"back,omitempty"`     // the rotation is reverting to the previous version, after an abort or a rehearsal
 	Drill    bool   `json:"drill,omitempty"`    // the rotation is a rehearsal
 	Version  int64  `json:"version"`            // the version in use outside a rotation, or 0 if there is none yet
 	From     int64  `json:"from,omitempty"`     // the version before the rotation
@@ -93,7 +91,7 @@ type MaterialRotation struct {
 	// signs.
 	Next      int64    `json:"next,omitempty"`       // the version that the next Statement must have
 	Planes    []string `json:"planes,omitempty"`     // the value of Statement.Planes that the next Statement must have
-	Value     string   `json:"value,omitempty"`      // the URL or root certificates that the plane itself uses; a rotation changes them last
+	Value     string   `json:"value,omitempty"`      // the plane's own URL or root certificates, which change at the end of a rotation
 	FromValue string   `json:"from_value,omitempty"` // the URL or root certificates before the rotation
 	ToValue   string   `json:"to_value,omitempty"`   // the URL or root certificates after the rotation
 
@@ -116,20 +114,20 @@ type MaterialRotation struct {
 // RotationMachines shows how many machines have switched versions. Deleted machines are excluded.
 type RotationMachines struct {
 	All   int `json:"all"`
-	Moved int `json:"moved"` // machines whose last check used the version Target
-	Left  int `json:"left"`  // machines that do not use Target yet, but are listed in Leave
+	Moved int `json:"moved"` // machines whose last check used the target version
+	Left  int `json:"left"`  // machines that have not switched, but that the rotation was told not to wait for
 }
 
-// RotationUses counts the uses of the old version.
+// RotationUses tracks requests that still use the version being retired.
 type RotationUses struct {
 	Count   int64   `json:"count"`
-	LastAt  *Time   `json:"last_at"`  // when a caller that is not listed in Leave last used the old version
-	FlatS   float64 `json:"flat_s"`   // the time since LastAt or, if that is null, since the plane started to count
-	NeededS float64 `json:"needed_s"` // StepNarrow begins when FlatS has reached this time
+	LastAt  *Time   `json:"last_at"`  // when the old version was last used, ignoring the callers in MaterialRotation.Leave
+	FlatS   float64 `json:"flat_s"`   // seconds since LastAt, or since tracking began if LastAt is null
+	NeededS float64 `json:"needed_s"` // how many seconds the old version must go unused before the plane stops accepting it
 }
 
-// RotationStraggler is a caller that still uses the old version. It is either a machine, or all
-// unknown callers of one endpoint together.
+// RotationStraggler is a caller that still uses the old version. Each machine gets its own entry. Unidentified
+// callers are grouped by endpoint.
 type RotationStraggler struct {
 	Machine   string `json:"machine,omitempty"` // the machine ID; empty if Endpoint is set
 	Name      string `json:"name,omitempty"`
@@ -139,7 +137,7 @@ type RotationStraggler struct {
 	Version   int64  `json:"version,omitempty"`  // the version that the caller last used, or 0 if it used none
 	Uses      int64  `json:"uses"`               // how often the caller used the old version
 	LastUsed  *Time  `json:"last_used"`
-	Left      bool   `json:"left,omitempty"` // the caller is listed in Leave, so the rotation does not wait for it
+	Left      bool   `json:"left,omitempty"` // the rotation was told not to wait for this caller
 }
 
 // RotationReplica is one of the planed processes that share a store.

@@ -31,12 +31,12 @@ type MuxConnection struct {
 	Clients     int         `json:"clients"`           // the number of clients that use the connection
 	Machines    []string    `json:"machines"`          // IDs of the machines that the connection reaches
 	Error       string      `json:"error,omitempty"`   // why the connection is down, if there is a known reason
-	Updates     []MuxUpdate `json:"updates,omitempty"` // automatic updates of these machines
+	Updates     []MuxUpdate `json:"updates,omitempty"` // automatic updates of the machines on this connection
 }
 
 // Values of MuxUpdate.State.
 const (
-	UpdateAvailable = "available" // fleet only reports the newer version
+	UpdateAvailable = "available" // a newer version exists, but fleet does not install it automatically
 	UpdateDeferred  = "deferred"  // sessions, forwards or copies must end first
 	UpdateRunning   = "running"
 	UpdateDone      = "done"
@@ -46,7 +46,7 @@ const (
 
 // MuxUpdate is an automatic update of a machine (R4).
 type MuxUpdate struct {
-	Machine string `json:"machine"` // the ID
+	Machine string `json:"machine"` // the machine ID
 	State   string `json:"state"`
 	From    string `json:"from"`         // the version before the update
 	To      string `json:"to,omitempty"` // the newer version

@@ -13,13 +13,15 @@ const (
 	NotifyOrderFailed = "order.failed"
 )
 
-// Notification is the document that the `planed serve --notify` program reads from standard input.
+// Notification is the JSON document that the plane writes to the standard input of the program given with
+// `planed serve --notify`.
 type Notification struct {
 	Schema string `json:"schema"`
 	Event  string `json:"event"`
 	At     Time   `json:"at"`    // when the plane noticed the event
 	Plane  string `json:"plane"` // the URL of the plane
-	// Summary is one human-readable line. Its only variable parts are names, IDs, codes and numbers.
+	// Summary is one human-readable line. It is built from fixed text plus names, IDs, codes and numbers, and
+	// never includes free-form input.
 	Summary string       `json:"summary"`
 	Machine Machine      `json:"machine"`
 	Order   *OrderRecord `json:"order"` // null unless Event is NotifyOrderFailed

@@ -14,7 +14,7 @@ import (
 // SchemaOrderText is the schema of Order.
 const SchemaOrderText = "fleet.order-text/v1"
 
-// Limits of an order.
+// Size and time limits for orders.
 const (
 	MaxOrderInput = 256 << 10 // standard input, in bytes
 	MaxOrderText  = 512 << 10 // the signed text, in bytes
@@ -48,16 +48,16 @@ type Order struct {
 	Dir       string           `json:"dir,omitempty"`       // as in SessionRequest.Dir
 
 	TimeoutS int64 `json:"timeout_s,omitempty"` // the command's time limit in seconds; 0 means no limit
-	// Replaces is a tag that the person chooses. If several waiting orders for a machine have the same tag,
-	// only the most recently signed one runs.
+	// The "replaces" field is a tag that the person chooses. If several waiting orders for a machine have the
+	// same tag, only the most recently signed one runs.
 	Replaces string `json:"replaces,omitempty"`
-	Alone    bool   `json:"alone,omitempty"` // the order waits until nothing else runs on the machine; while it runs, no other session or order starts
+	Alone    bool   `json:"alone,omitempty"` // run exclusively: wait until the machine is idle, then block other sessions and orders
 
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }
 
-// Errors of Order.Check.
+// Errors returned by Order.Check.
 var (
 	errOrder         = errors.New("it is not a valid order")
 	errOrderLong     = fmt.Errorf("the order is longer than %d KiB", MaxOrderText>>10)

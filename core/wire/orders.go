@@ -7,20 +7,20 @@ const (
 	// PathOrders/MACHINE/ID/cancel cancels that order (POST). Both answer with OrderRecord.
 	PathOrders = "/v1/orders"
 
-	// These paths are for the machine's own requests about its orders. The machine presents its
-	// credential, as for a check.
+	// Machines call these paths to claim orders and report on them. They authenticate with their credential.
 	PathOrderClaim = "/v1/orders/claim"      // POST OrderClaim, answered with OrderOffer
 	PathOrderRenew = "/v1/orders/{id}/renew" // POST without a body, answered with OrderLease
 	PathOrderState = "/v1/orders/{id}/state" // POST OrderReport, answered with OrderLease
 )
 
-// MaxOrderAnswer limits the answer to a claim, in bytes. The answer contains the encrypted order in
-// base64.
+// MaxOrderAnswer is the maximum size of a PathOrderClaim response, in bytes. It allows for the encrypted order
+// in base64.
 const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
 
-// OrderSubmission submits an order to the plane. The plane can read every field except Sealed. The Content,
-// Replaces and Lane fields are digests keyed with the machine's audience, which the plane does not know.
-// These digests reveal only which orders are equal, which replace each other, and which must run in sequence.
+// OrderSubmission submits an order to the plane. Only the "sealed" field is encrypted. "content", "replaces"
+// and "lane" are keyed digests. Their key is the machine's Identity.OrderAudience, which the plane does not
+// know. These digests reveal only which orders are equal, which replace each other, and which must run in
+// sequence.
 type OrderSubmission struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
@@ -39,7 +39,7 @@ const (
 	OrderRunning     = "running"     // the command runs
 	OrderDone        = "done"        // the command has ended: see OrderRecord.Exit
 	OrderRefused     = "refused"     // the machine refused to run the order: see OrderRecord.Code
-	OrderInterrupted = "interrupted" // the command was started, but nobody knows how it ended
+	OrderInterrupted = "interrupted" // the command started, but its outcome is unknown
 	OrderCancelled   = "cancelled"   // a person or the plane cancelled the order: see OrderRecord.Code
 	OrderExpired     = "expired"     // the machine did not claim the order in time
 )
@@ -68,14 +68,14 @@ const (
 
 // Reasons why a machine postpones an order, in addition to the blocker codes.
 const (
-	OrderJournalFull       = "journal_full"       // the machine remembers too many orders that have not expired
+	OrderJournalFull       = "journal_full"       // the machine's order journal has too many unexpired entries
 	OrderSignersUnreadable = "signers_unreadable" // the machine cannot read the list of its signers
 )
 
 // Reasons why the plane cancels an order.
 const (
 	OrderPersonLocked   = "person_locked"
-	OrderOwnerChanged   = "owner_changed"   // the machine was transferred without its orders
+	OrderOwnerChanged   = "owner_changed"   // the machine was transferred to a new owner without TransferRequest.KeepOrders
 	OrderMachineDeleted = "machine_deleted" // the machine was deleted
 	OrderPlaneRestored  = "plane_restored"  // the plane was restored from a backup; the order may have run or been cancelled after the backup was made
 )
@@ -84,7 +84,7 @@ const (
 // constants CodeWorkspaceBusy, Absent, Never and LifecycleStopped.
 const (
 	OrderWaitsClone = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
-	OrderWaitsTurn  = "earlier_order"   // another order of the machine must end first
+	OrderWaitsTurn  = "earlier_order"   // an earlier order on the same machine must finish first
 )
 
 // HoldsOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
@@ -101,7 +101,7 @@ func HoldsOrders(code string) bool {
 // orders are waiting.
 const CodeTooManyOrders = "too_many_orders"
 
-// Schemas of orders.
+// Schema names for the JSON documents that describe orders.
 const (
 	SchemaOrder  = "fleet.order/v1"
 	SchemaOrders = "fleet.orders/v1"
@@ -115,7 +115,7 @@ type OrderRecord struct {
 	MachineName string `json:"machine_name"`
 	Submitter   string `json:"submitter"`
 	State       string `json:"state"`
-	// WaitsFor lists codes that say what the order waits for, such as disk_floor.
+	// WaitsFor lists the reasons why the order has not started, as codes such as disk_floor.
 	WaitsFor []string `json:"waits_for,omitempty"`
 	// Silent means that the machine has claimed the order, but has not renewed its claim in time.
 	Silent      bool   `json:"silent,omitempty"`
@@ -148,19 +148,19 @@ type OrderFilter struct {
 	State     string // OrderWaiting, OrderClaimed, …
 	Submitter string // a person's name
 	Since     Time   // selects the orders that were submitted at this time or later
-	After     string // Orders.Next of the previous page
+	After     string // the pagination cursor: Orders.Next from the previous page
 }
 
-// OrderClaim is the request with which a machine asks for the next order that it can start.
+// OrderClaim is a machine's request for the next order to run.
 type OrderClaim struct {
-	// Have lists the orders that the machine has claimed. An order stays in the list until the plane
-	// acknowledges its end. If a claimed order is not listed, the plane assumes that the OrderOffer was lost
-	// and sends the order again, even after expiry. If the order may no longer run, for example because its
-	// submitter was locked, the plane cancels it instead. A delayed request can thus cancel an order that is
-	// already running. The machine's next report then corrects the state.
+	// The "have" field lists the orders that the machine has claimed. An order stays in the list until the
+	// plane acknowledges its final state. If a claimed order is not listed, the plane assumes that the
+	// OrderOffer was lost and sends the order again, even after expiry. If the order may no longer run, for
+	// example because its submitter was locked, the plane cancels it instead. If this list arrives late, the
+	// plane may therefore mark a running order as cancelled. The machine's next report corrects that.
 	Have []string `json:"have,omitempty"`
 	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
-	Idle bool     `json:"idle,omitempty"` // nothing runs, so the machine can start an order that must run alone
+	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
 }
 
 // OrderOffer answers an OrderClaim.
@@ -176,18 +176,17 @@ type OrderOffer struct {
 
 // OrderReport tells the plane the state of a claimed order.
 type OrderReport struct {
-	// State is OrderRunning, OrderDone, OrderRefused, OrderInterrupted or OrderWaiting. With
-	// OrderWaiting, the machine gives the order back, because something temporary prevents the start.
+	// State is OrderRunning, OrderDone, OrderRefused, OrderInterrupted or OrderWaiting. OrderWaiting returns
+	// the order to the queue, because a temporary problem prevents it from starting.
 	State string `json:"state"`
-	// Claim is the value of OrderOffer.Claim. Only reports with OrderWaiting or OrderRefused need it.
-	// Such a report can arrive after the plane has handed out the order again. The plane then sees the
-	// old value of Claim and ignores the report.
+	// Claim echoes OrderOffer.Claim. It lets the plane ignore a stale report that arrives after the order was
+	// handed out again. It is required only if State is OrderWaiting or OrderRefused.
 	Claim int64  `json:"claim,omitempty"`
-	Code  string `json:"code,omitempty"` // why the machine refuses the order, or what prevents its start for now
-	Exit  *int   `json:"exit,omitempty"` // for OrderDone
+	Code  string `json:"code,omitempty"` // why the machine refused or postponed the order
+	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
 }
 
-// OrderLease answers the machine's requests about a claimed order.
+// OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
-	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
+	LeaseS float64 `json:"lease_s"` // seconds within which the machine must renew its claim; 0 if no more reports are expected
 }

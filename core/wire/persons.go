@@ -3,14 +3,14 @@ package wire
 // PathPersons lists persons (GET) and invites one (POST).
 const PathPersons = "/v1/persons"
 
-// Schemas of persons.
+// Schema names for the JSON documents that describe persons.
 const (
 	SchemaPerson        = "fleet.person/v1"
 	SchemaPersons       = "fleet.persons/v1"
 	SchemaPersonChanged = "fleet.person-changed/v1"
 )
 
-// Roles of persons.
+// The roles that a person can have.
 const (
 	RoleOwner  = "owner"  // manages all machines, persons and automation tokens
 	RoleMember = "member" // sees all machines and manages their own
@@ -53,11 +53,11 @@ type PersonRequest struct {
 type PersonInvited struct {
 	Name       string `json:"name"`
 	Role       string `json:"role"`
-	Invitation string `json:"invitation"` // for LoginRequest.Invite
+	Invitation string `json:"invitation"` // the secret to pass as LoginRequest.Invite
 	ExpiresAt  Time   `json:"expires_at"`
 }
 
-// Invitation describes an invitation that nobody has used yet, without its secret.
+// Invitation describes an unused invitation. It does not include the secret.
 type Invitation struct {
 	Name      string `json:"name"`
 	Role      string `json:"role"`
@@ -102,17 +102,17 @@ type PersonChanged struct {
 	Sessions    int      `json:"sessions"`               // the number of login sessions that the change ended
 	Tokens      []string `json:"tokens"`                 // names of the automation tokens that the change revoked
 	Invitations int      `json:"invitations"`            // the number of invitations that the change made invalid
-	Machines    int      `json:"machines"`               // after a lock or removal: the number of machines that the person still owns
+	Machines    int      `json:"machines"`               // machines that the person still owns; set when a person is locked or removed
 	Keys        []string `json:"removed_keys,omitempty"` // fingerprints of the keys that an UnlockRequest removed
 
-	Orders int `json:"cancelled_orders,omitempty"` // after a lock or removal: the number of waiting orders that the change cancelled
+	Orders int `json:"cancelled_orders,omitempty"` // waiting orders cancelled because the person was locked or removed
 	// SignerOn lists up to 1,000 machines that still accept orders signed with the person's keys, including
 	// keys that this change removed. Only `fleet signers rm` removes a key from a machine.
 	SignerOn     []SignerOn `json:"signer_on,omitempty"`
 	MoreSignerOn int        `json:"more_signer_on,omitempty"` // how many machines did not fit into SignerOn
 }
 
-// SignerOn names a machine, and a person's key whose signatures this machine accepts.
+// SignerOn records that a machine accepts orders signed with one of the person's keys.
 type SignerOn struct {
 	Machine string `json:"machine"`
 	Name    string `json:"name"` // the display name of the machine

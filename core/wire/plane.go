@@ -9,7 +9,7 @@ const (
 // SchemaVersion is the schema of Version.
 const SchemaVersion = "fleet.version/v1"
 
-// Version is what a program prints about its version, and the answer to GET /version.
+// Version describes a program's version. Programs print it as JSON, and the plane returns it from GET /version.
 type Version struct {
 	Schema  string `json:"schema"`
 	Version string `json:"version"`

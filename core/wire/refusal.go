@@ -22,7 +22,7 @@ func Refuse(code, format string, args ...any) *Refusal {
 	return &Refusal{Code: code, Msg: fmt.Sprintf(format, args...)}
 }
 
-// WithHint sets the hint, which says what a person can do about it.
+// WithHint sets the hint, which tells the person how to fix the problem.
 func (e *Refusal) WithHint(hint string) *Refusal {
 	e.Hint = hint
 	return e
@@ -33,8 +33,8 @@ func DiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// RefuseFile converts a file system error at a path to a refusal. If the error already contains
-// a Refusal, RefuseFile returns that Refusal.
+// RefuseFile converts a file system error to a Refusal whose message names the path "at". If err already wraps
+// a Refusal, that one is returned.
 func RefuseFile(err error, at string) *Refusal {
 	if e := new(Refusal); errors.As(err, &e) {
 		return e

@@ -8,9 +8,9 @@ const (
 	// until the connection ends, or until another request reuses the ID.
 	PathReverse = "/v1/reverse"
 
-	// UpgradeReverse is the protocol after the HTTP Upgrade. The agent sends one byte for each connection that
-	// waits at the listener. The client sends one byte every ReverseHeartbeat. The byte values are ignored, so
-	// the machine cannot choose where the client forwards a connection.
+	// UpgradeReverse is the protocol after the HTTP Upgrade. The agent sends one byte to announce each incoming
+	// connection. The client sends one byte every ReverseHeartbeat. The byte values are ignored, so the machine
+	// cannot choose where the client forwards a connection.
 	UpgradeReverse = "fleet-reverse/1"
 
 	// HeaderListen is the response header that carries the listener's address, escaped like a URL path.

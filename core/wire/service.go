@@ -14,7 +14,7 @@ type ServiceRecord struct {
 	Account string `json:"account"` // the OS account that agentd runs as
 
 	DataDir    string `json:"data_dir"`
-	RuntimeDir string `json:"runtime_dir"` // the directory of the sockets
+	RuntimeDir string `json:"runtime_dir"` // the directory that holds the agent's sockets
 
 	// Start, Stop and Restart are commands that the account runs without a shell, such as
 	// ["systemctl","--user","start","fleet-agent.service"]. A command is empty if the account may not perform
@@ -23,9 +23,8 @@ type ServiceRecord struct {
 	Stop    []string `json:"stop,omitempty"`
 	Restart []string `json:"restart,omitempty"`
 
-	// StayWhenStopped is true if the service manager does not see the latch and
-	// would restart agentd at once. A stopped agentd then keeps running without
-	// doing anything.
+	// StayWhenStopped makes a stopped agentd stay alive but idle instead of exiting. It is set for service
+	// managers that cannot check the latch file and would restart agentd immediately.
 	StayWhenStopped bool `json:"stay_when_stopped,omitempty"`
 
 	// Needs lists what the service requires to survive a logout and start after a reboot. The values are Need
@@ -36,12 +35,11 @@ type ServiceRecord struct {
 // SchemaRegistered is the schema of Registered.
 const SchemaRegistered = "fleet.registered/v1"
 
-// Registered is what fleet-plugins prints on a machine after it has registered the agent there as a
-// service.
+// Registered is the output of fleet-plugins after it registers agentd with the machine's service manager.
 type Registered struct {
 	Schema  string   `json:"schema"`
 	Manager string   `json:"manager"` // as in ServiceRecord
 	Unit    string   `json:"unit"`
 	Caveats []string `json:"caveats"` // limitations of this service that the person should know about
-	Stopped bool     `json:"stopped"` // the latch exists, so the service was not started
+	Stopped bool     `json:"stopped"` // the service was not started, because a person had stopped the agent
 }

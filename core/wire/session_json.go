@@ -5,10 +5,9 @@ import (
 	"unicode/utf8"
 )
 
-// exactRequest is the JSON form of a SessionRequest. Arguments and environment variables are
-// bytes, but a JSON string holds only UTF-8. Other bytes are sent in base64, so that the
-// command gets exactly what the client asked for: a file name in Latin-1, for example. Long
-// values are sent in base64 too, because JSON can need six bytes for one byte of a value.
+// exactRequest is the JSON form of a SessionRequest. Arguments and environment variables can contain any bytes,
+// such as a Latin-1 file name, but JSON strings must be UTF-8. Values that are not UTF-8 are therefore sent in
+// base64. So are long values, because JSON escaping can make them six times larger.
 type exactRequest struct {
 	plainRequest
 	ArgvB64 [][]byte          `json:"argv_b64,omitempty"` // all arguments, instead of argv

@@ -111,15 +111,15 @@ const DataRoom = headerLen + 8
 
 // AttachRequest is the payload of Attach.
 type AttachRequest struct {
-	// From is the output offset to start at. Use 0 for all output that still exists, or -1 for new output
-	// only.
+	// The "from" field is the output offset to start at. Use 0 for all output that still exists, or -1 for new
+	// output only.
 	From int64 `json:"from"`
 	// Writer is an ID of 1 to 32 characters that identifies this client's input across reconnects. It is
 	// empty if the client sends no input.
 	Writer string `json:"writer,omitempty"`
 	// Client is an optional ID of 1 to 32 characters that identifies this client across reconnects. When the
-	// same ID attaches again, the session host closes the previous connection, whose loss it may not have
-	// noticed.
+	// same ID attaches again, the session host closes the previous connection, which may be dead but still look
+	// open.
 	Client string `json:"client,omitempty"`
 	Rows   uint16 `json:"rows,omitempty"` // the client's terminal size in characters, or 0 if unknown
 	Cols   uint16 `json:"cols,omitempty"`
@@ -159,8 +159,7 @@ type ErrorDetail struct {
 type ExitStatus struct {
 	End int64 `json:"end"` // the length of the whole output, in bytes
 	wire.SessionExit
-	// Gone is true if the session host died before it stored how the command ended. The
-	// result is then unknown.
+	// Gone is true if the exit status is unknown, because the session host died before recording it.
 	Gone bool `json:"gone,omitempty"`
 }
 
@@ -182,7 +181,7 @@ const (
 	mostBuffer = 4 * (headerLen + MaxPayload)
 )
 
-// NewReader returns a Reader for r. Its buffer grows if much data arrives at once.
+// NewReader returns a Reader for r. Its buffer starts small and grows as needed.
 func NewReader(r io.Reader) *Reader { return &Reader{r: r, buf: make([]byte, firstBuffer)} }
 
 // Next returns the next frame. The payload is valid until the next call. If the stream
@@ -238,8 +237,8 @@ func (r *Reader) grow(n int) {
 	}
 }
 
-// Ahead returns the bytes that were read, but not returned by Next yet. They are valid
-// until the next call of Next.
+// Ahead returns the buffered bytes that Next has not consumed yet. The slice is valid until the next call to
+// Next.
 func (r *Reader) Ahead() []byte { return r.buf[r.from:r.to] }
 
 // Whole reports whether the buffer holds a complete frame. If it does, Next returns without

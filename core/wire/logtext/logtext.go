@@ -1,5 +1,5 @@
-// Package logtext is the format of an uploaded log: whole lines of UTF-8, compressed with gzip. The
-// text has at most wire.MaxLog bytes. The package must not know what the lines say.
+// Package logtext defines the format of an uploaded log: whole lines of UTF-8, compressed with gzip. The text
+// has at most wire.MaxLog bytes. The package does not interpret the lines.
 package logtext
 
 import (
@@ -23,7 +23,7 @@ func Tail(text []byte, n int) []byte {
 // Pack compresses as many of the newest complete lines as fit into wire.MaxLog bytes. It also reports whether
 // it dropped older lines.
 func Pack(text []byte) (packed []byte, truncated bool) {
-	// UTF-8 of this size always shrinks, so the compressed form fits into wire.MaxLog too.
+	// gzip always shrinks valid UTF-8 that is near the limit, so the compressed form also fits in wire.MaxLog.
 	text = bytes.ToValidUTF8(text[:bytes.LastIndexByte(text, '\n')+1], []byte("?"))
 	if truncated = len(text) > wire.MaxLog; truncated {
 		_, text, _ = bytes.Cut(text[len(text)-wire.MaxLog-1:], []byte("\n"))
