@@ -3,7 +3,7 @@ package wire
 // SSHLogin holds the environment, the umask and the resource limits of a person's SSH connection to the
 // machine. Sessions started over that connection inherit these values.
 type SSHLogin struct {
-	Env    []Bytes `json:"env"` // K=V
+	Env    []Bytes `json:"env"` // each entry has the form NAME=VALUE
 	Umask  int     `json:"umask"`
 	Limits []Limit `json:"limits,omitempty"`
 }
@@ -23,6 +23,6 @@ const (
 	// UpgradeSSHAgent is the protocol after the HTTP Upgrade. agentd sends requests of the ssh-agent
 	// protocol, one at a time, and the client answers each.
 	UpgradeSSHAgent = "fleet-ssh-agent/1"
-	// HeaderSSHAgent is the response header with the session's value of SSH_AUTH_SOCK, URL-escaped.
+	// HeaderSSHAgent is a response header. It holds the session's SSH_AUTH_SOCK path, URL-escaped.
 	HeaderSSHAgent = "Fleet-SSH-Agent"
 )

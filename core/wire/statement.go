@@ -40,10 +40,10 @@ type Statement struct {
 	SignedAt HashedTime `json:"signed_at"`
 }
 
-// HighestVersion returns the highest version that may be signed at time t. This limit is the number of
-// minutes since 1970. The plane chooses versions, so without this limit a compromised plane could get the
-// maximum version signed and block all later statements. With the limit, a higher version is available a
-// minute later.
+// HighestVersion returns the highest Statement version that may be signed at time t: the number of minutes
+// since 1970. Without a cap, a compromised plane could trick a person into signing the largest possible
+// version, which no later statement could supersede. Because the cap keeps rising, a higher version is always
+// available a minute later.
 func HighestVersion(t time.Time) int64 { return t.Unix() / 60 }
 
 // Value returns the new URL, or the new roots in PEM.
@@ -62,8 +62,8 @@ var (
 	errStatementRoots = errors.New("its roots are not 1 to 4 PEM certificates")
 )
 
-// ParseStatement reads and checks a statement. It refuses unknown fields and URLs
-// that PlaneURL would change, so that a signed text has only one meaning.
+// ParseStatement parses and validates a statement. It rejects unknown fields, and it rejects URLs that are not
+// normalized (see PlaneURL), so that the signed text is unambiguous.
 func ParseStatement(b []byte) (*Statement, error) {
 	if len(b) > MaxStatement {
 		return nil, errStatementLong

@@ -10,7 +10,7 @@ import (
 // times sort as text.
 type Time struct{ time.Time }
 
-// TimeOf returns t as a field that can be null. The zero time becomes null.
+// TimeOf converts t for use in a nullable JSON field. It returns nil for the zero time.
 func TimeOf(t time.Time) *Time {
 	if t.IsZero() {
 		return nil
@@ -69,14 +69,14 @@ func (t HashedTime) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON is like Time.UnmarshalJSON.
 func (t *HashedTime) UnmarshalJSON(b []byte) error { return (*Time)(t).UnmarshalJSON(b) }
 
-// TimeText is a time that is stored as a string, so that a malformed time does not make its file
-// unreadable.
+// TimeText is a timestamp kept as an unparsed string, so that a malformed value does not prevent the rest of a
+// document from being decoded.
 type TimeText string
 
 // TimeTextOf returns t as text.
 func TimeTextOf(t time.Time) TimeText { return TimeText(t.UTC().Format(timeLayout)) }
 
-// MarshalJSON writes an RFC 3339 time as Time does, and other text unchanged.
+// MarshalJSON formats a valid RFC 3339 timestamp like Time.MarshalJSON. Any other string is written unchanged.
 func (t TimeText) MarshalJSON() ([]byte, error) {
 	if at, err := time.Parse(time.RFC3339, string(t)); err == nil {
 		t = TimeTextOf(at)

@@ -28,10 +28,10 @@ const (
 	// after the next WatchReady. A client that set the "initial" parameter must rebuild its file list from
 	// the WatchExists events that follow.
 	WatchOverflow = "overflow"
-	// WatchUnwatched means that changes below the directory Path are not reported. Reason tells
+	// WatchUnwatched means that the agent cannot watch the directory in WatchEvent.Path. WatchEvent.Reason says
 	// why.
 	WatchUnwatched = "unwatched"
-	// WatchEnded is the last event. Error tells why the watch ended.
+	// WatchEnded is the last event. WatchEvent.Error says why the watch ended.
 	WatchEnded = "ended"
 )
 
@@ -50,7 +50,7 @@ const (
 
 // Error codes for watches.
 const (
-	CodeWatchLimit = "watch_limit" // the system's limit for watches is reached; the hint names it
+	CodeWatchLimit = "watch_limit" // a system limit on file watches was reached; the error's hint says which one
 	CodeWatchGone  = "watch_gone"  // the watched file or directory was removed or moved
 )
 

@@ -16,7 +16,7 @@ const PathWorkspaces = "/v1/workspaces"
 // first response is sent immediately and carries no output. Older agents ignore the header.
 const HeaderPrepare = "Fleet-Prepare"
 
-// Schemas of workspaces.
+// Schema names for the JSON documents that describe workspaces.
 const (
 	SchemaWorkspace  = "fleet.workspace/v1"
 	SchemaWorkspaces = "fleet.workspaces/v1"
@@ -40,8 +40,8 @@ type WorkspaceRequest struct {
 	Repos []WorkspaceRepo `json:"repos,omitempty"` // the first one is checked out in the workspace's directory itself
 	Binds []string        `json:"binds,omitempty"` // absolute paths of other directories that belong to the workspace
 
-	// Prepare and Cleanup are the texts of scripts that run in the workspace: Prepare
-	// before each session, Cleanup before the workspace is removed.
+	// Prepare and Cleanup hold shell scripts that run in the workspace. The prepare script runs before each
+	// session, and the cleanup script runs before the workspace is removed.
 	Prepare  string  `json:"prepare,omitempty"`
 	Cleanup  string  `json:"cleanup,omitempty"`
 	Shell    string  `json:"shell,omitempty"`     // absolute path of the shell for scripts; defaults to the account's login shell
@@ -62,8 +62,7 @@ type WorkspaceRepo struct {
 // user name.
 var ErrRepoSecret = errors.New("contains a credential, which would be stored in files and visible in the process list")
 
-// RepoSecretHint is the hint for ErrRepoSecret. It says where a person should store the credential,
-// because the URL must not contain it.
+// RepoSecretHint is the hint for ErrRepoSecret. It suggests safer places for the credential.
 const RepoSecretHint = "remove the part before @ from the URL; store the credential in git's credential helper on the machine, or pass git settings as GIT_CONFIG_COUNT, GIT_CONFIG_KEY_0 and GIT_CONFIG_VALUE_0 with --env-file"
 
 // Check returns an error if the URL or the branch is not valid, if git would read
@@ -116,13 +115,13 @@ type Workspace struct {
 	Removing  bool            `json:"removing"` // the workspace is being removed, or its removal was interrupted
 	// Machine is the ID of the machine. Only fleet workspace ls sets it.
 	Machine string `json:"machine,omitempty"`
-	// Usage is set in a list that was requested with the query "usage=1". Older agents never set it.
+	// Usage is set only when listing workspaces with the query parameter "usage=1". Older agents never set it.
 	Usage *WorkspaceUsage `json:"usage,omitempty"`
 }
 
 // WorkspaceUsage says how large a workspace is, and when it was last used.
 type WorkspaceUsage struct {
-	SizeBytes int64   `json:"size_bytes"` // disk space, without bound directories
+	SizeBytes int64   `json:"size_bytes"` // disk space used, excluding the directories in Workspace.Binds
 	UsedAt    Time    `json:"used_at"`    // when a session last started or a file last changed; the current time if a session is running
 	IdleS     float64 `json:"idle_s"`     // the time since UsedAt, by the machine's clock
 	Partial   bool    `json:"partial"`    // the scan timed out or could not read some files

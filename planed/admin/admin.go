@@ -2,8 +2,8 @@
 // a UNIX socket in the data directory. The socket has mode 0600, and the plane refuses peers with
 // another user ID. The socket needs no other authentication.
 //
-// The socket must not be reachable in any other way, for example over the network.
-// The package must not know people or login sessions.
+// The socket must not be reachable in any other way, for example over the network. The package knows nothing
+// about persons or login sessions.
 package admin
 
 import (
@@ -25,14 +25,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Status is the result of planed status, the document fleet.plane-status/v1.
+// Status is the output of `planed status` (schema fleet.plane-status/v1).
 type Status struct {
 	Schema       string         `json:"schema"`
 	URL          string         `json:"url"`
 	Version      string         `json:"version"`
 	PID          int            `json:"pid"`
 	StartedAt    wire.Time      `json:"started_at"`
-	CAPin        string         `json:"ca_pin,omitempty"` // empty with --tls-cert
+	CAPin        string         `json:"ca_pin,omitempty"` // empty if the plane runs with --tls-cert
 	LeafExpires  *wire.Time     `json:"certificate_expires_at"`
 	IntervalS    float64        `json:"interval_s"`
 	MinGapS      float64        `json:"min_gap_s"`
@@ -72,7 +72,7 @@ type Gate struct {
 // SchemaStatus names the Status document.
 const SchemaStatus = "fleet.plane-status/v1"
 
-// Report is the result of planed check, the document fleet.plane-check/v1.
+// Report is the output of `planed check` (schema fleet.plane-check/v1).
 type Report struct {
 	Schema   string   `json:"schema"`
 	OK       bool     `json:"ok"`
@@ -82,13 +82,12 @@ type Report struct {
 // SchemaReport names the Report document.
 const SchemaReport = "fleet.plane-check/v1"
 
-// Recovered is the result of planed recover-owner, the document
-// fleet.plane-recovered/v1.
+// Recovered is the output of `planed recover-owner` (schema fleet.plane-recovered/v1).
 type Recovered struct {
 	Schema     string `json:"schema"`
 	Owner      string `json:"owner"`
 	InviteFile string `json:"invite_file"`
-	// Alone is true if no owner can log in without this invitation.
+	// The "alone" field is true if the new invitation is now the only way to log in as an owner.
 	Alone  bool     `json:"alone,omitempty"`
 	Keys   []Key    `json:"keys,omitempty"`         // keys that can still log in as the owner
 	Others []string `json:"other_owners,omitempty"` // other owners who can log in
@@ -103,18 +102,18 @@ type Key struct {
 // SchemaRecovered names the Recovered document.
 const SchemaRecovered = "fleet.plane-recovered/v1"
 
-// Exported is the document fleet.audit-exported/v1.
+// Exported is the result of exporting the audit log (schema fleet.audit-exported/v1).
 type Exported struct {
 	Schema string         `json:"schema"`
 	File   string         `json:"file"`
-	First  uint64         `json:"first"` // number of the first entry
+	First  uint64         `json:"first"` // sequence number of the first exported entry
 	Head   wire.AuditHead `json:"head"`  // the last entry
 }
 
 // SchemaExported names the Exported document.
 const SchemaExported = "fleet.audit-exported/v1"
 
-// Pruned is the document fleet.audit-pruned/v1.
+// Pruned is the result of pruning the audit log (schema fleet.audit-pruned/v1).
 type Pruned struct {
 	Schema  string         `json:"schema"`
 	Removed uint64         `json:"removed"` // number of removed entries
@@ -127,13 +126,13 @@ const SchemaPruned = "fleet.audit-pruned/v1"
 // Service is what a running plane offers to its administrator.
 type Service interface {
 	Status(ctx context.Context) (Status, error)
-	// Pause makes the plane release its store, and answer 503 until planed migrate ends.
-	// If dsnFile is not empty, the plane refuses unless it can reach that database.
+	// Pause makes the plane release its store and respond with 503 until `planed migrate` finishes. If dsnFile
+	// is set, Pause fails unless the plane can reach the database named in that file.
 	Pause(ctx context.Context, dsnFile string) error
 	Maintenance
 }
 
-// Maintenance has the operations that also work while no plane runs.
+// Maintenance holds the operations that are available whether or not the plane is running.
 type Maintenance interface {
 	Check(ctx context.Context) (Report, error)
 	Backup(ctx context.Context, w io.Writer) error
@@ -148,9 +147,8 @@ type Maintenance interface {
 	RecoverOwner(ctx context.Context, owner string, alone bool) (Recovered, error)
 }
 
-// Listen creates the socket in dir and replaces an existing one. The caller must
-// hold the lock of the store. The lock guarantees that no other plane uses dir, so any existing socket
-// was left behind by a plane that was killed.
+// Listen creates the admin socket in dir, replacing any existing one. The caller must hold the store's lock.
+// That guarantees that no other plane is using dir, so an existing socket must be stale.
 func Listen(dir, name string) (net.Listener, error) {
 	path, done, err := short(dir, name)
 	if err != nil {
@@ -161,7 +159,7 @@ func Listen(dir, name string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create the admin socket: %w", err)
 	}
-	l.SetUnlinkOnClose(false) // Close would remove the socket by this path, but the path is only valid until done is called
+	l.SetUnlinkOnClose(false) // Close must not unlink the path, which becomes invalid once done() is called
 	return &checked{l}, nil
 }
 
@@ -244,7 +242,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		f := fault.Of(err)
-		if f.Exit == fault.Refused { // a refusal, not a failure: send its code and hint too
+		if f.Exit == fault.Refused { // a deliberate refusal also carries a code and a hint for the client
 			w.WriteHeader(http.StatusConflict)
 			v = wire.Error{Error: wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}}
 		} else {
@@ -292,7 +290,7 @@ func Dial(dir, name string) (*Client, error) {
 	return &Client{&http.Client{Transport: &http.Transport{
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		DisableCompression:    true,
-		ResponseHeaderTimeout: 10 * time.Minute, // a check reads the whole store, which can take a long time
+		ResponseHeaderTimeout: 10 * time.Minute, // `planed check` reads the whole store, which can be slow
 	}}}, nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Replica is the last report of one planed process on a PostgreSQL plane.
+// Replica is the latest status reported by one of the planed processes that share a PostgreSQL database.
 type Replica struct {
 	Name       string    `json:"name"`
 	Self       bool      `json:"self"` // true for the replica that answered the status request
@@ -22,17 +22,18 @@ type Replica struct {
 	Waiting []string `json:"waiting"`
 	// Settings holds the `planed serve` flags that should be the same on all replicas.
 	Settings map[string]string `json:"settings"`
-	// AuditCopied is the last entry that the replica's audit sink has copied, or nil without a sink.
+	// AuditCopied is the sequence number of the last entry copied to the replica's audit sink. It is nil if the
+	// replica has no sink.
 	AuditCopied *uint64 `json:"audit_copied,omitempty"`
 }
 
 // The states of a Replica.
 const (
 	ReplicaServing = "serving"
-	ReplicaWaiting = "waiting" // it cannot use the database
+	ReplicaWaiting = "waiting" // the replica cannot use the database
 	ReplicaStopped = "stopped"
-	ReplicaSilent  = "silent"  // it has not reported for 30 seconds
-	ReplicaUnknown = "unknown" // its report is unavailable, because the local replica cannot use the database
+	ReplicaSilent  = "silent"  // the replica has not reported for 30 seconds
+	ReplicaUnknown = "unknown" // the replica answering the status request cannot read the database
 )
 
 // Differences describes each setting in which a serving replica differs from the first one in the list.

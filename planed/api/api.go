@@ -48,22 +48,22 @@ type Config struct {
 	CertificateLife time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
-	// MaxConcurrent limits the concurrent requests of each group of callers (see the lane type); 0 means 1024.
-	// Further requests get a 503, so that they do not slow down the running ones (R19).
+	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see the lane type). Zero
+	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
 	Gate *gate.Gate
-	// Place holds the signed URL of the plane, which a rotation can change. If
-	// Place is nil, the plane always uses URL. Trust holds the signed trust roots.
-	// If Trust is nil, the roots never change.
+	// Place and Trust supply the plane's current URL and trust roots, which a rotation can change. If Place is
+	// nil, the URL is fixed at Config.URL. If Trust is nil, the roots are fixed.
 	Place *signed.URL
 	Trust *signed.Trust
-	// Keep reports whether the plane keeps a connection open after an answer. If Keep is nil, it
-	// keeps every connection open.
+	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
+	// kept alive.
 	Keep func() bool
-	// Refused, if not nil, is called when a machine cannot check because the plane lacks capacity.
+	// Refused, if set, is called when the plane rejects a machine's check because it is overloaded.
 	Refused func()
-	// Member is nil unless the plane can have several replicas.
+	// Member represents this process among the plane's replicas. It is nil if the store does not support
+	// replicas.
 	Member *replica.Member
 }
 
@@ -76,14 +76,14 @@ type API struct {
 	health   health
 	running  [lanes]atomic.Int64
 	calls    sync.Pool
-	logged   atomic.Int64 // when an error of the store was last logged, in Unix seconds
+	logged   atomic.Int64 // when a store error was last logged, in Unix seconds
 	stamp    atomic.Pointer[stamp]
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token
 	bodies   bodies
 	quota    quota
 	slots    slots
-	ownURL   func(string) bool // a.isOwnURL, stored because each check would otherwise allocate this method value
+	ownURL   func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check
 }
 
 // New returns an API.
@@ -127,8 +127,8 @@ func (a *API) Sweep() {
 	a.quota.sweep()
 }
 
-// call is one request and its buffers. Calls are reused, so a handler must not use
-// a call after it has returned.
+// call holds the state and buffers for one request. These structs are pooled, so a handler must not keep one
+// after returning.
 type call struct {
 	w        http.ResponseWriter
 	r        *http.Request
@@ -137,9 +137,9 @@ type call struct {
 	who      store.Principal
 	with     secret.Digest // digest of the session or token
 	gate     gate.Use      // the presented gate token
-	leave    func()        // releases the request's slots; nil if it holds none
+	leave    func()        // releases the request's concurrency slots; nil if it holds none
 	told     bool          // the caller is a known machine, so Store.CallerUsed is not needed
-	old      bool          // the request came to a retiring URL
+	old      bool          // the request was sent to a plane URL that is being retired
 	machine  bool          // the request was assigned to machineLane
 
 	made []byte // buffer for the answer to a check
@@ -156,16 +156,15 @@ func (a *API) release(c *call) {
 
 func (c *call) ctx() context.Context { return c.r.Context() }
 
-// by returns the caller in the form that the store needs.
+// by returns the caller's identity, for passing to the store.
 func (c *call) by() machine.By {
 	return machine.By{Actor: c.who.Kind + ":" + c.who.Name, Person: c.who.Person, Owner: c.who.Role == wire.RoleOwner, Session: c.with}
 }
 
-// pooledBody is the size of the largest buffer that returns to the pool.
+// pooledBody is the maximum size of a buffer that is kept for reuse, in bytes.
 const pooledBody = largeBody
 
-// serve returns the handler of a route. It limits, authenticates and answers
-// requests.
+// serve returns the HTTP handler for a route, wrapped with authentication and request limits.
 func (a *API) serve(rt *Route) http.Handler {
 	counters := a.metrics.route(rt)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -245,8 +244,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	if err := a.identify(rt, c); err != nil {
 		return err
 	}
-	// A logout must always work. It needs no limit, because a session can log out only once. Name resolution is
-	// exempt too, because it changes nothing.
+	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
+	// Name resolution is exempt too, because it is read-only.
 	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
@@ -254,8 +253,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		}
 		changes := price(c.body)
 		if rt.Path == wire.PathOrders {
-			// An order counts as one change, however large it is: the audit log does not contain its
-			// encrypted text, and package order limits the size of this text.
+			// Charge an order as a single change, whatever its size. Its encrypted text is not written to the
+			// audit log, and package order already limits the size.
 			changes = 1
 		}
 		if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
@@ -265,8 +264,8 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 	return rt.handle(a, c)
 }
 
-// Admitting charges an approval or denial to the quota of a browser session. If the quota is used up, Admitting
-// charges nothing and returns how long the person must wait.
+// Admitting charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,
+// it charges nothing and returns how long the person must wait.
 func (a *API) Admitting(session secret.Digest, who store.Principal) (wait time.Duration) {
 	return a.quota.take(1, a.Store.CountMachines(), admissionAccounts(session, who))
 }
@@ -355,7 +354,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 	h["Content-Length"] = []string{strconv.Itoa(b.Len())}
 	h["Cache-Control"] = noStore
 	w.WriteHeader(status)
-	w.Write(b.Bytes()) // ignore the error: the client has closed the connection
+	w.Write(b.Bytes()) // an error here only means that the client has disconnected
 	return nil
 }
 
@@ -371,9 +370,8 @@ func (c *call) answerOr(v any, err error) error {
 	return c.answer(v)
 }
 
-// retryAfter is the value of the Retry-After header, in seconds. If err does not say how long to
-// wait, the value is random, so that clients that were refused together do not return together
-// (R19).
+// retryAfter returns the Retry-After value in seconds. Unless err specifies a wait, the value is random, so
+// that rejected clients do not all retry at once (R19).
 func retryAfter(err error) int {
 	var limited *limitedError
 	var often *store.LimitError
@@ -386,7 +384,7 @@ func retryAfter(err error) int {
 	default:
 		return 5 + rand.IntN(11)
 	}
-	return int(math.Ceil(wait.Seconds())) // rounded up, so that the client does not return too early
+	return int(math.Ceil(wait.Seconds())) // round up, so that the client does not retry too early
 }
 
 // standing returns the fixed response to a refused credential (R22), and nil if the

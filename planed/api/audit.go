@@ -16,7 +16,7 @@ const (
 	auditGroup = 50
 )
 
-// audit is GET /v1/audit. Its query parameters are since (RFC 3339), machine (an
+// audit handles GET /v1/audit. Its query parameters are since (RFC 3339), machine (an
 // ID), after (a sequence number) and limit.
 func (a *API) audit(c *call) error {
 	f := store.AuditFilter{Limit: auditPage}
@@ -52,7 +52,7 @@ func (a *API) audit(c *call) error {
 	return a.stream(c, wire.Audit{Schema: doc.Schema, Head: doc.Head, Entries: []wire.AuditEntry{}}, func(add func(any) error) error {
 		for {
 			for _, e := range doc.Entries {
-				if e.Seq > doc.Head.Seq { // it was appended after the head was sent
+				if e.Seq > doc.Head.Seq { // this entry is newer than the head already sent to the client
 					return nil
 				}
 				if err := add(e); err != nil {

@@ -33,9 +33,9 @@ var (
 	errNoBundle = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "this plane has no certificate authority"}}
 )
 
-// certify is POST /v1/credential/certificate (R27). It needs no gate token, so a machine can reconnect even if
-// its certificate expired and the gate token was rotated while it slept. The store records the key before the
-// plane issues the certificate, so the machine can repeat the request if the answer is lost.
+// certify handles POST /v1/credential/certificate (R27). It needs no gate token, so a machine can reconnect even if
+// its certificate expired and the gate token was rotated while it was offline. The store records the key before
+// the plane issues the certificate, so the machine can repeat the request if the answer is lost.
 func (a *API) certify(c *call) error {
 	if a.MTLSURL == "" {
 		return errNoMTLS
@@ -82,7 +82,7 @@ func (a *API) certify(c *call) error {
 		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC()})
 }
 
-// trustBundle is GET /v1/spiffe/bundle.
+// trustBundle handles GET /v1/spiffe/bundle.
 func (a *API) trustBundle(c *call) error {
 	if a.Certificates == nil {
 		return errNoBundle

@@ -18,9 +18,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// machineBearer splits the credential of a machine into its ID and the digest of
-// its secret. A malformed credential also gets a digest, so that it is refused in
-// the same way as a wrong secret (R22).
+// machineBearer parses a machine's bearer token and returns the machine ID and the secret's digest. It returns
+// a digest even for a malformed token, so that the token is refused exactly like a wrong secret (R22).
 func machineBearer(r *http.Request) (id string, presented secret.Digest) {
 	token, _ := bearer(r)
 	id, s, _ := strings.Cut(token.Reveal(), ".")
@@ -52,8 +51,8 @@ func verified(s *tls.ConnectionState) *x509.Certificate {
 	return s.VerifiedChains[0][0]
 }
 
-// check is POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is unchanged
-// since the machine's last check, and builds the answer without an encoder.
+// check handles POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is
+// unchanged since the machine's last check, and builds the answer without an encoder.
 func (a *API) check(c *call) error {
 	marks := c.r.Header[wire.HeaderCheck]
 	if len(marks) != 1 {
@@ -146,8 +145,8 @@ func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
 	return b
 }
 
-// commonAnswer returns the text that all answers to checks have in common. The text ends just before the
-// value of the "mark" field.
+// commonAnswer returns the JSON prefix shared by all check responses. It ends just before the value of the
+// "mark" field.
 func commonAnswer(p machine.Policy, interval time.Duration) []byte {
 	b := []byte(`,"interval_s":`)
 	b = appendSeconds(b, interval)
@@ -206,7 +205,7 @@ func appendAsked(b []byte, asked machine.Asked, toward identity.Kind) []byte {
 	return append(b, '}')
 }
 
-// rotate is POST /v1/credential/rotate (R20).
+// rotate handles POST /v1/credential/rotate (R20).
 func (a *API) rotate(c *call) error {
 	var req wire.RotateRequest
 	if err := decodeLenient(c.body, &req); err != nil {

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// removeMany is POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
+// removeMany handles POST /v1/deletions. Each deletion is authorized, audited and charged to the quota separately.
 // The deletions run concurrently, so that the store commits them together.
 func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {

@@ -19,9 +19,9 @@ func digest(field, s string) (secret.Digest, error) {
 	return d, nil
 }
 
-// enroll is POST /v1/enroll. Anybody can ask for approval, even while others flood the plane with
-// requests (see package enroll). The audit log gets no entry before a person decides, so strangers
-// cannot fill it.
+// enroll handles POST /v1/enroll. Anyone can request enrollment, and a flood of requests cannot lock other
+// machines out (see package enroll). Nothing is audited until a person approves or denies the request, so
+// anonymous callers cannot fill the audit log.
 func (a *API) enroll(c *call) error {
 	var req wire.EnrollRequest
 	if err := decodeLenient(c.body, &req); err != nil {
@@ -58,8 +58,8 @@ func (a *API) enroll(c *call) error {
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollEvery.Seconds()})
 }
 
-// poll is POST /v1/enroll/poll. An expired, refused, used or unknown request gets
-// the same 401.
+// poll handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
+// used or unknown.
 func (a *API) poll(c *call) error {
 	token, ok := bearer(c.r)
 	if !ok {
@@ -81,7 +81,7 @@ func (a *API) poll(c *call) error {
 var errNoCode = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: store.ErrNoCode.Error(),
 	Hint: "compare it with the code on the machine; a code works once and for ten minutes"}}
 
-// codeError turns an error from the lookup of a code into a response.
+// codeError converts an error from looking up an enrollment code to an HTTP response.
 func codeError(err error) error {
 	var blocked *store.BlockedError
 	var living *store.LivingError
@@ -97,9 +97,9 @@ func codeError(err error) error {
 	return err
 }
 
-// lookAtCode is POST /v1/enrollments/look.
+// lookAtCode handles POST /v1/enrollments/look.
 func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
-	d, normal, _ := enroll.Digest(req.Code) // an empty or malformed code is looked up and counted like a wrong one
+	d, normal, _ := enroll.Digest(req.Code) // treat an empty or malformed code like any other wrong guess
 	r, err := a.Store.Look(c.ctx(), d, c.by(), a.Now())
 	if err != nil {
 		return codeError(err)
@@ -108,7 +108,7 @@ func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
 		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}})
 }
 
-// approve is POST /v1/enrollments/approve.
+// approve handles POST /v1/enrollments/approve.
 func (a *API) approve(c *call, req wire.CodeRequest) error {
 	d, normal, _ := enroll.Digest(req.Code)
 	if req.Name != "" {
@@ -126,7 +126,7 @@ func (a *API) approve(c *call, req wire.CodeRequest) error {
 	return a.decide(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels})
 }
 
-// deny is POST /v1/enrollments/deny.
+// deny handles POST /v1/enrollments/deny.
 func (a *API) deny(c *call, req wire.CodeRequest) error {
 	d, _, _ := enroll.Digest(req.Code)
 	if req.Name != "" || len(req.Labels) > 0 || req.Touch != nil {
@@ -151,7 +151,7 @@ func (a *API) decide(c *call, d store.Decision) error {
 // linkLife is how long an unused link to the web pages is valid.
 const linkLife = 2 * time.Minute
 
-// webLink is POST /v1/web/links.
+// webLink handles POST /v1/web/links.
 func (a *API) webLink(c *call) error {
 	link := secret.New("fl_")
 	now := a.Now()

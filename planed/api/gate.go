@@ -10,12 +10,11 @@ import (
 	"fleet.example/fleet/planed/identity"
 )
 
-// proof marks a request that the plane sends to test its own gate.
+// proof is the context key that marks a request as the plane's own self-test (see Present).
 type proof struct{}
 
-// pass checks the gate token. It refuses a request with two gate headers, because a
-// proxy in front of the plane may have checked one of them and the plane would
-// check the other.
+// pass reports whether the request's gate token is acceptable. It rejects duplicate gate headers, because a
+// proxy in front of the plane might validate a different one than the plane does.
 func (a *API) pass(c *call) bool {
 	h := c.r.Header[wire.HeaderGate]
 	ok := len(h) == 1
@@ -25,7 +24,7 @@ func (a *API) pass(c *call) bool {
 	switch {
 	case ok && !c.gate.Retiring:
 	case c.r.Context().Value(proof{}) != nil:
-		c.gate.Retiring = false // a self-test is not a real use
+		c.gate.Retiring = false // do not record a self-test as a use of the old token
 	case !ok:
 		a.metrics.gateRefused.Inc()
 		a.Gate.Refused.Add(a.Now(), a.Policy.Silence())
@@ -33,8 +32,8 @@ func (a *API) pass(c *call) bool {
 	return ok
 }
 
-// retiring records a use of the retiring gate token in the metrics. It also records the use in the store,
-// unless the handler has already attributed it to a known machine.
+// retiring updates the metrics when a request uses the old gate token during a rotation. It also records the
+// use in the store, unless the handler has already attributed it to a known machine.
 func (a *API) retiring(rt *Route, c *call) {
 	if c.told {
 		a.metrics.retiringMachine.Inc()
@@ -81,9 +80,9 @@ func (a *API) gateRefused() *wire.GateRefused {
 	return &wire.GateRefused{Requests: n, Since: wire.Time{Time: since}}
 }
 
-// material is GET /v1/material/{kind}/{version}. It needs a working credential, but no gate token, so that a
-// machine can reconnect if the gate token was rotated while it slept. If the requested version is no longer
-// available, the answer contains the current version number.
+// material handles GET /v1/material/{kind}/{version}. It needs a working credential, but no gate token, so that a
+// machine can reconnect if the gate token was rotated while it was offline. If the requested version is no
+// longer available, the answer contains the current version number.
 func (a *API) material(c *call) error {
 	id, presented := a.caller(c.r)
 	s, err := a.Store.Material(c.ctx(), id, presented, a.Now(), a.Policy.MinGap())
@@ -129,12 +128,10 @@ func (a *API) handedOut(kind string) wire.Material {
 	return m
 }
 
-// Present tests whether the plane refuses a gate token or a host name. It sends an
-// incomplete check to handler, which is the handler of the public listener. The
-// plane answers with status 401 if it refuses the token or the host name.
-// Otherwise, it answers with status 400, because the Fleet-Check header is missing.
-// value is the token, or empty if the plane has no gate token. host is empty if
-// only the token is tested.
+// Present is a self-test that reports whether the plane refuses a gate token or host name. It sends a check
+// without the Fleet-Check header to the public listener's handler. Status 401 means that the token or host name
+// was refused. Status 400, caused by the missing header, means that both were accepted. "value" is the gate
+// token, or empty if the plane has none. Leave "host" empty to test only the token.
 func Present(ctx context.Context, handler http.Handler, value, host string) (refused bool, err error) {
 	r, err := http.NewRequestWithContext(context.WithValue(ctx, proof{}, true), http.MethodPost, wire.PathCheck, bytes.NewReader(nil))
 	if err != nil {
