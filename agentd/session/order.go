@@ -48,7 +48,9 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if a := m.alone; a != nil && a.session != id {
-		if m.starting[a.session] || shim.StateOf(m.dirOf(a.session)) != shim.Gone {
+		// The order is reported as ended once its exit record exists, even if its session host is still alive.
+		dir := m.dirOf(a.session)
+		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || shim.StateOf(dir) != shim.Gone) {
 			return &AloneError{a.order}
 		}
 		m.alone = nil

@@ -22,6 +22,7 @@ import (
 type Agent interface {
 	Identity(ctx context.Context) (wire.Identity, error)
 	Status(ctx context.Context) (wire.AgentStatus, error)
+	Sessions(ctx context.Context) (*wire.Sessions, error)
 	// Probe makes agentd run its readiness probes now, and returns the updated status.
 	Probe(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error

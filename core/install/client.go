@@ -28,6 +28,8 @@ func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return *st, nil
 }
 
+func (a agentOf) Sessions(ctx context.Context) (*wire.Sessions, error) { return a.c.Sessions(ctx) }
+
 func (a agentOf) Probe(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
 
 func (a agentOf) Restart(ctx context.Context, reason string) error {

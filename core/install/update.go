@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/artifact"
@@ -176,7 +177,7 @@ func (r *run) requireIdle(ctx context.Context) error {
 	if r.agentDown { // never defer the repair of a dead agent; sessions survive the update (R34)
 		return nil
 	}
-	st, err := r.status(ctx, nil)
+	st, err := r.settledStatus(ctx)
 	if err != nil {
 		return err
 	}
@@ -193,6 +194,39 @@ func (r *run) requireIdle(ctx context.Context) error {
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while files are being copied, read or written")
 	}
 	return nil
+}
+
+// settleTime limits how long an update waits for the hosts of ended sessions to exit.
+const settleTime = 10 * time.Second
+
+// settledStatus returns agentd's status. agentd counts a session until its host has saved the exit code, which
+// happens shortly after `fleet exec` returns. If only such sessions are left, settledStatus waits for them.
+// Automatic updates do not wait, because they would delay another command.
+func (r *run) settledStatus(ctx context.Context) (wire.AgentStatus, error) {
+	a, err := r.Open(ctx, r.conn, r.dirs)
+	if err != nil {
+		return wire.AgentStatus{}, err
+	}
+	defer a.Close()
+	for end := time.Now().Add(settleTime); ; {
+		st, err := a.Status(ctx)
+		if err != nil || st.Sessions == 0 || r.automatic || time.Now().After(end) || !allEnded(ctx, a) {
+			return st, err
+		}
+		select {
+		case <-ctx.Done():
+			return st, ctx.Err()
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// allEnded reports whether the commands of all sessions are known to have ended.
+func allEnded(ctx context.Context, a Agent) bool {
+	list, err := a.Sessions(ctx)
+	return err == nil && !slices.ContainsFunc(list.Sessions, func(s wire.Session) bool {
+		return s.State != wire.SessionExited && s.State != wire.SessionGone
+	})
 }
 
 // try makes agentd restart as another version for a trial run. It fails while sessions run, unless

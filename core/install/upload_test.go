@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/place"
@@ -19,6 +21,44 @@ type busy struct {
 
 func (b busy) Status(context.Context) (wire.AgentStatus, error) { return b.status, nil }
 func (busy) Close() error                                       { return nil }
+
+func (busy) Sessions(context.Context) (*wire.Sessions, error) {
+	return &wire.Sessions{Sessions: []wire.Session{{State: wire.SessionRunning}}}, nil
+}
+
+// oneSession is an agent with one session, whose host exits at hostEnds.
+type oneSession struct {
+	busy
+	state    string
+	hostEnds time.Time
+}
+
+func (o oneSession) Status(context.Context) (st wire.AgentStatus, _ error) {
+	if time.Now().Before(o.hostEnds) {
+		st.Sessions = 1
+	}
+	return st, nil
+}
+
+func (o oneSession) Sessions(context.Context) (*wire.Sessions, error) {
+	return &wire.Sessions{Sessions: []wire.Session{{State: o.state}}}, nil
+}
+
+func TestUpdateWaitsForHostOfEndedSession(t *testing.T) { // R4
+	for _, c := range []struct {
+		state     string
+		hostLives time.Duration
+		idle      bool
+	}{{wire.SessionExited, time.Second, true}, {wire.SessionExited, time.Hour, false}, {wire.SessionRunning, time.Second, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			a := oneSession{state: c.state, hostEnds: time.Now().Add(c.hostLives)}
+			r := &run{Env: &Env{Open: func(context.Context, *ssh.Conn, place.Dirs) (Agent, error) { return a, nil }}}
+			if err := r.requireIdle(t.Context()); (err == nil) != c.idle {
+				t.Errorf("%+v: got %v", c, err)
+			}
+		})
+	}
+}
 
 // TestInstallDefersUpdateWhileBusy checks that an install, like an update, does not replace the
 // running version while sessions or workspaces are in use.

@@ -1,0 +1,38 @@
+package session
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestEndedOrderBlocksNoSessionWhileItsHostExits(t *testing.T) {
+	id := wire.NewSessionID()
+	m := &Manager{Dir: t.TempDir(), alone: &alone{id, "reboot"}}
+	dir := filepath.Join(m.Dir, id)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	lock, err := os.Create(filepath.Join(dir, shim.LockFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
+	if _, refused := errors.AsType[*AloneError](m.enterAlone(wire.NewSessionID(), Order{})); !refused {
+		t.Fatal("a session can start while the order runs")
+	}
+	if err := os.WriteFile(filepath.Join(dir, shim.ExitFile), []byte("{}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.enterAlone(wire.NewSessionID(), Order{}); err != nil {
+		t.Errorf("no session can start after the order has ended: %v", err)
+	}
+}
