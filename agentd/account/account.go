@@ -24,9 +24,9 @@ type Account struct {
 	Shell string
 }
 
-// Current returns the account of this process. It reads /etc/passwd. If the account is not there,
-// it runs getent, which also finds accounts of directory services. If getent does not find it
-// either, Current uses the environment, and on macOS gets the shell from dscl.
+// Current returns the account that this process runs as. It tries /etc/passwd, then getent (which also covers
+// directory services such as LDAP), and finally the environment. In the last case, on macOS, it gets the shell
+// from dscl.
 func Current(ctx context.Context) Account {
 	uid := os.Getuid()
 	if f, err := os.Open("/etc/passwd"); err == nil {
@@ -132,9 +132,8 @@ func (a Account) Environ(getenv func(string) string) []string {
 	return env
 }
 
-// usableTemp reports whether dir is a writable directory that a session can use as TMPDIR. A
-// private temporary directory of the service is not usable, because systemd removes it when the
-// service stops.
+// usableTemp reports whether dir is a writable directory that a session can use as TMPDIR. The service's
+// private temporary directory is not usable, because systemd removes it when the service stops.
 func usableTemp(dir string) bool {
 	st, err := os.Stat(dir)
 	return err == nil && st.IsDir() && st.Mode().Perm()&0o200 != 0 && !strings.Contains(dir, "systemd-private-")

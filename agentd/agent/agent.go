@@ -74,19 +74,17 @@ type Agent struct {
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int
-	// Children are the process IDs of the child processes that this process must reap. Before Run,
-	// set them to the children that were started before a restart. After Run, pass them on to the
-	// program that replaces this one.
+	// Children lists the PIDs that this process must reap. The caller of Run carries the list across a restart:
+	// it sets the field before Run and passes the final value to the restarted agentd.
 	Children []int
 	// Groups holds the group IDs that the account had when the process started (login.Groups.AtStart). Like
-	// Children, it is passed on to the program that replaces this one.
+	// Children, it is passed on to the restarted agentd.
 	Groups []int
-	// Sockets are listening sockets that stay open during a restart. Before Run, set them to the
-	// sockets that were opened before the restart. After Run, pass them on to the program that
-	// replaces this one.
+	// Sockets holds the listening sockets that stay open during a restart. The caller sets the field before Run
+	// and passes the final value to the restarted agentd.
 	Sockets *Sockets
-	// Trial is the version to start after Run. If Trial names no artifact, the version that
-	// `current` names is started.
+	// Trial is the version to start after Run returns. If Trial is empty, the caller starts the version that
+	// the `current` symlink points to.
 	Trial Trial
 	// Listen is the address of the loopback port. If it is empty, the address is read from the file
 	// `listen` in the data directory. Without that file, there is no loopback port.
@@ -109,11 +107,11 @@ type Agent struct {
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
 	tokens      *token.Set
 	groups      *login.Groups
-	exiting     sync.Once // see AwaitsGroups
+	exiting     sync.Once // makes AwaitsGroups trigger the exit only once
 	draining    atomic.Bool
 	latched     atomic.Bool
 	sockErr     atomic.Pointer[string]
-	unwritable  atomic.Pointer[wire.Blocker] // see diskBlocker
+	unwritable  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr     atomic.Pointer[string]
 	proxy       atomic.Pointer[proxyState]
 	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
@@ -145,8 +143,8 @@ const (
 	actionLeave   = "leave" // exit because the data directory was replaced
 )
 
-// ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that
-// `current` names.
+// ErrHandoff tells the caller of Run to exec the version in Trial or, if Trial is empty, the version that the
+// `current` symlink points to.
 var ErrHandoff = errors.New("restart")
 
 // Run runs the agent until an explicit stop, a restart, an update or a signal (R29).
@@ -193,8 +191,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	checks := a.startChecks()
 	a.notify(daemon.SdNotifyReady)
 	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
-	// Do not report a restart as a stop. The service manager would then kill this process, but the restarted
-	// agentd needs to run in it.
+	// Do not notify the service manager of a stop during a restart. It would kill this process, which the
+	// restarted agentd reuses.
 	defer func() {
 		if !errors.Is(err, ErrHandoff) {
 			a.notify(daemon.SdNotifyStopping)
@@ -260,7 +258,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				continue
 			}
 			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !latch.Stop(a.Dirs).Present() {
-				continue // a person has started the agent again during the last check
+				continue // a person has started the agent again during the final check
 			}
 			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
@@ -346,7 +344,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if the file cannot be examined, assume that it exists
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if stat fails for another reason, assume that the machine is drained
 	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then
 	// begins in the stopped state. Under any other service manager, a latch can only have been created after
 	// agentd started; stopIfLatched handles that case.

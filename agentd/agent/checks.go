@@ -59,7 +59,7 @@ func (c *checks) end() {
 	}
 }
 
-// stop ends the loop and sends the last check.
+// stop ends the loop and sends a final check, which tells the plane why agentd is stopping.
 func (c *checks) stop(log hclog.Logger, reason string) {
 	if c == nil {
 		return
@@ -74,8 +74,8 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
-	// Read the echoes before the probe results, so that a check never acknowledges a probe request while
-	// reporting older results.
+	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
+	// request but carry results from before that request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
 	b.Readiness, b.Own = a.probes.Snapshot()
@@ -100,15 +100,15 @@ var bootID = sync.OnceValue(func() string {
 	return strings.TrimSpace(string(b))
 })
 
-// checkSoon asks for a check as soon as the floor allows (R10).
+// checkSoon schedules a check for as soon as the minimum time between checks has passed (R10).
 func (a *Agent) checkSoon() {
 	if l := a.loop.Load(); l != nil {
 		l.Kick()
 	}
 }
 
-// checkAccepted passes on the plane's log and probe requests, and tells the order runner whether orders are
-// waiting. It does not block.
+// checkAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
+// whether orders are waiting. It does not block.
 func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)
@@ -117,7 +117,7 @@ func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	}
 }
 
-// measure returns the exact capacity of the machine. It uses the disk.
+// measure returns the exact capacity of the machine. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
 	c, err := capacity.System(a.Dirs.Data)
 	c.Sessions = a.sessions.Running()

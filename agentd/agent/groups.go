@@ -40,7 +40,8 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	return true
 }
 
-// groupBlocker returns a blocker if this process's groups are outdated and agentd cannot refresh them itself.
+// groupBlocker returns a blocker if the account's group memberships have changed and agentd cannot pick up the
+// change without help.
 func (a *Agent) groupBlocker() *wire.Blocker {
 	c := a.groups.Change()
 	if c == nil || a.underSystemd("system") {

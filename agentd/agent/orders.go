@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// The machine starts no orders while its clock differs from the plane's by clockMatters or more. The clock_skew
-// blocker uses the same limit (R30).
+// clockMatters is the clock difference between machine and plane at which the machine stops starting orders.
+// The clock_skew blocker uses the same limit (R30).
 const clockMatters = time.Minute
 
 // maxSigners is the maximum number of signer fingerprints in a check.
@@ -185,9 +185,9 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 	return notStarted(err)
 }
 
-// explainConflict gives a conflict error from workspace.Manager.Enter a more specific code, because the plane
-// sees only the code. A conflict means that the workspace is being removed or that a checkout has the wrong
-// origin.
+// explainConflict replaces a conflict error from workspace.Manager.Enter with a more specific error: either the
+// workspace is being removed, or a checkout has the wrong origin. The two cases need separate error codes,
+// because the plane never sees the message.
 func (s *orderSessions) explainConflict(name string, err error) error {
 	var refusal *wire.Refusal
 	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {

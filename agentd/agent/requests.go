@@ -28,7 +28,7 @@ var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
 // interrupted by a restart, it simply arrives again.
 type answerer struct {
 	next chan request
-	echo atomic.Pointer[time.Time] // timestamp of the last request answered in this run, or nil
+	echo atomic.Pointer[time.Time] // identifies the last request answered since agentd started; nil if none
 }
 
 type request struct {
@@ -68,7 +68,7 @@ func (w *answerer) run(ctx context.Context, answer func(request)) {
 	}
 }
 
-// The plane can trigger at most probesPerWindow probe runs per probeWindow. Further requests wait. A
+// The plane can trigger at most `probesPerWindow` probe runs in each `probeWindow`. Further requests wait. A
 // compromised plane could otherwise make the machine run its probes after every check.
 const (
 	probesPerWindow = 5
@@ -113,8 +113,8 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 		return nil
 	}
 	defer debug.FreeOSMemory() // the log and the compressor need several MiB
-	// A read from a hung disk cannot be interrupted. If agentd exits or restarts meanwhile, this
-	// goroutine ends with the program.
+	// Read in a goroutine, because a read from a hung disk cannot be interrupted. A stuck goroutine does not
+	// keep agentd from exiting or restarting.
 	read := make(chan []byte, 1)
 	go func() { read <- a.LogFile.Tail(cmp.Or(r.lines, wire.DefaultLogLines)) }()
 	select {

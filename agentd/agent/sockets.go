@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/agentd/api"
 )
 
-// Sockets holds listening sockets by name. When agentd restarts, the new program in the same
-// process inherits them, so that no connection is refused.
+// Sockets holds listening sockets by name. They stay open while agentd re-executes itself, so that no
+// connection is refused during a restart.
 type Sockets struct {
 	mu   sync.Mutex
 	left map[string]api.Left

@@ -128,7 +128,7 @@ func (a *Agent) setLoopbackError(err error) {
 	}
 }
 
-// guardSockets returns when a socket file has disappeared, so that the caller can recreate it.
+// guardSockets blocks until a socket file has disappeared, so that the caller can recreate it.
 func (a *Agent) guardSockets(ctx context.Context) {
 	t := time.NewTicker(sockRetry)
 	defer t.Stop()
@@ -267,7 +267,7 @@ func (a *Agent) Start() error {
 	return nil
 }
 
-// Restart replaces the program of this process with the version that `current` names.
+// Restart makes agentd re-execute itself as the version that the `current` symlink points to.
 func (a *Agent) Restart() error {
 	a.send(action{kind: actionRestart, reason: a.restartReason()})
 	return nil
@@ -282,8 +282,8 @@ type Trial struct {
 
 var artifactID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// Update replaces the program of this process with another version from the data directory.
-// `current` names the old version until the plane has answered a check from the new version.
+// Update makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
+// the old version until the plane has answered a check from the new one.
 func (a *Agent) Update(artifact string, within time.Duration) error {
 	if !artifactID.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
@@ -345,7 +345,8 @@ func (a *Agent) Reload() {
 	}
 }
 
-// staysWhenStopped reports whether the service manager would start a stopped agentd again at once.
+// staysWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager
+// would restart it if it exited.
 func (a *Agent) staysWhenStopped() bool {
 	return a.record.StayWhenStopped || latch.Stop(a.Dirs).Temporary()
 }

@@ -57,8 +57,8 @@ import (
 type Agent interface {
 	Identity() wire.Identity
 	Status() wire.AgentStatus
-	// Stop creates the latch if the reason is wire.ReasonPerson. Otherwise it only records
-	// the reason for the coming stop. It returns before agentd exits.
+	// Stop stops agentd and creates the latch if reason is wire.ReasonPerson. For any other reason, it only
+	// records why the service manager is about to stop agentd. It does not wait for agentd to exit.
 	Stop(reason string) error
 	Start() error
 	Restart() error
@@ -217,8 +217,7 @@ func (s *Server) awaitsGroups(r *http.Request, ask bool) bool {
 	return s.AwaitsGroups != nil && s.AwaitsGroups(r.Context(), ask)
 }
 
-// AgentServer returns the server for agent.sock. It must be used with a listener that Listen
-// returned.
+// AgentServer returns the server for agent.sock. The server requires a listener created by Listen.
 func (s *Server) AgentServer() *HTTP {
 	s.once.Do(func() { s.forwards = make(chan struct{}, maxForwards) })
 	rest := s.mux(agentRoutes)

@@ -50,9 +50,8 @@ func (c *slotConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// handOver prepares the connection for the restarted agentd. If nothing was read from the
-// connection yet, handOver ends the pending read with a deadline in the past. The restarted agentd
-// reads the data that arrives later.
+// handOver prepares to pass the connection to the restarted agentd. If nothing has been read yet, it interrupts
+// the pending read, so that the restarted agentd receives the whole request.
 func (c *slotConn) handOver() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,8 +97,8 @@ func (c *slotConn) Close() error {
 	return c.stream.Close()
 }
 
-// hasSlot reports whether the connection has a regular slot. If the connection has an extra slot, hasSlot first
-// tries to trade it for a regular one.
+// hasSlot reports whether the connection is within the maxConns limit. A connection that was accepted over the
+// limit (see extraConns) takes a regular slot now if one has become free.
 func (c *slotConn) hasSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,7 +125,7 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// limitConns refuses requests on connections that have no regular slot.
+// limitConns refuses requests on connections that exceed the maxConns limit.
 func limitConns(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connKey{}).(*slotConn); ok && !c.hasSlot() {

@@ -86,8 +86,8 @@ func (s *Server) undrain(w http.ResponseWriter, _ *http.Request) error {
 const maxTrial = time.Hour
 
 // update switches to another installed version. It refuses while sessions are running or workspaces are being
-// prepared (R4), because such work may have begun since the client last asked for the status. A rollback sets
-// BesideSessions to skip this test.
+// prepared (R4), because such work may have begun since the client last asked for the status. A rollback
+// request sets `BesideSessions` to switch anyway.
 func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	var req wire.UpdateRequest
 	if err := readBody(w, r, &req); err != nil {

@@ -9,22 +9,22 @@ import (
 )
 
 const (
-	// maxFileCalls limits how many file requests are in progress.
+	// maxFileCalls is the maximum number of concurrent file requests.
 	maxFileCalls = 128
 	// slowAfter is how long a client may take to transfer one piece of a file before it is considered slow. Once
 	// maxFileCalls is reached, a new request can evict a slow client's request.
 	slowAfter = 5 * time.Second
 )
 
-// fileCallSet holds the file requests in progress. If the limit is reached, a new request replaces
-// the request whose client has kept agentd waiting longest. Slow, sleeping or disconnected clients
-// therefore cannot block the others.
+// fileCallSet holds the file requests in progress. If the limit is reached, a new request evicts the request
+// whose client has kept agentd waiting longest. Slow, sleeping or disconnected clients therefore cannot block
+// the others.
 type fileCallSet struct {
 	mu   sync.Mutex
 	open map[*fileCall]struct{}
 }
 
-// begin registers a request. It returns nil if the limit is reached and no client is slow.
+// begin registers a request. It returns nil if the limit is reached and no request is slow enough to evict.
 func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,13 +75,13 @@ type fileCall struct {
 	mu       sync.Mutex
 	moved    int                   // bytes transferred so far in the current piece
 	waited   time.Duration         // time spent waiting for the client during this piece
-	since    time.Time             // start of the current wait; zero if there is none
-	until    func(time.Time) error // sets the deadline of the current wait
+	since    time.Time             // when the pending read or write began; zero if none is pending
+	until    func(time.Time) error // sets the deadline of the pending read or write
 	timedOut bool                  // the client was too slow, so its request is being ended
 }
 
-// transfer reads p from the client or writes p to the client, with a deadline. do() transfers the
-// data, and until() sets the deadline.
+// transfer performs one read or write on the client's connection. It sets a deadline with until() and then
+// calls do(p).
 func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), until func(time.Time) error) (int, error) {
 	n.mu.Lock()
 	n.since, n.until = time.Now(), until
@@ -114,7 +114,7 @@ func (n *fileCall) waiting() time.Duration {
 	return n.waited + time.Since(n.since)
 }
 
-// longAgo is a deadline that ends pending reads and writes at once.
+// longAgo is a time in the past. Setting it as a deadline interrupts pending reads and writes.
 var longAgo = time.Unix(1, 0)
 
 // abort ends the request because its client is too slow.

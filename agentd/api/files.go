@@ -21,7 +21,7 @@ const (
 	// stallTimeout is how long agentd waits for a client that neither sends nor accepts data. The
 	// time for the whole file is not limited.
 	stallTimeout = 60 * time.Second
-	// pieceSize is how much of a file is held in memory, in bytes.
+	// pieceSize is the size in bytes of the chunks in which files are transferred.
 	pieceSize = 64 << 10
 )
 

@@ -25,9 +25,8 @@ const (
 	maxForwards = 512
 )
 
-// forward connects the client to a loopback port or a UNIX socket of this machine, with the
-// rights of the account. It connects to no other host. With a workspace token, the socket
-// must be in the workspace.
+// forward connects the client to a loopback port or UNIX socket on this machine, never to another host. If the
+// token is limited to a workspace, the socket must be inside that workspace.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	done, err := s.beginForward(w, r)
 	if err != nil {

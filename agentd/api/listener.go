@@ -66,7 +66,7 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Check the address that the system chose, not the requested one.
+	// Validate the address that was actually bound, which may differ from the requested one.
 	if at, ok := made.Addr().(*net.TCPAddr); !ok || !at.IP.IsLoopback() {
 		made.Close()
 		return nil, fmt.Errorf("refusing to listen on %s: not a loopback address", made.Addr())
@@ -77,9 +77,8 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 const (
 	// maxConns limits the number of connections per socket.
 	maxConns = 1024
-	// extraConns is how many connections are accepted beyond maxConns. If no regular slot is free
-	// when such a connection sends a request, the request gets an error. All further connections
-	// wait in the socket's queue.
+	// extraConns is how many connections are accepted beyond maxConns, so that their clients get a "busy" error
+	// instead of hanging. Any further connections wait in the listen backlog.
 	extraConns = 64
 )
 
@@ -87,7 +86,7 @@ const (
 type Listener struct {
 	rawListener
 	isOwnPeer    func(net.Conn) bool // nil for TCP, which does not identify the peer
-	guarded      bool                // true for TCP: connections are in `strangers` until they send a valid token
+	guarded      bool                // whether to track unauthenticated connections; true for TCP
 	strangers    loopback.Strangers  // TCP connections that have sent no valid token yet
 	slots, extra chan struct{}
 	once         sync.Once
@@ -155,9 +154,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// takeSlot waits for a slot for a new connection. If all regular slots are taken, it first tries to
-// close a connection that has sent no valid token yet, and then uses an extra slot. It returns nil
-// if the listener is closed.
+// takeSlot waits until the connection limit allows a new connection. At the maxConns limit, it first tries to
+// evict an unauthenticated connection, and then falls back to one of the extraConns slots. It returns nil if
+// the listener is closed.
 func (l *Listener) takeSlot() chan struct{} {
 	for {
 		select {
@@ -179,8 +178,8 @@ func (l *Listener) takeSlot() chan struct{} {
 	}
 }
 
-// giveBack closes an accepted connection for which there is no slot. During a handover, it keeps
-// the connection for the restarted agentd instead.
+// giveBack disposes of an accepted connection that will not be served. During a restart, it saves the
+// connection for the restarted agentd. Otherwise it closes the connection.
 func (l *Listener) giveBack(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxPreparePiece is how many bytes of output one interim response carries.
+	// maxPreparePiece is the maximum number of bytes of script output in one interim (1xx) HTTP response.
 	maxPreparePiece = 16 << 10
 	// prepareWriteTimeout is how long a client can stall the prepare script by not reading the output. After
 	// that, the connection is treated as lost.
@@ -30,7 +30,8 @@ func followPrepare(w http.ResponseWriter, r *http.Request) context.Context {
 	return workspace.WithOutput(r.Context(), out)
 }
 
-// interimWriter sends bytes in interim responses. After a failed write, net/http cancels the request.
+// interimWriter sends bytes in interim (1xx) HTTP responses. After a failed write, net/http cancels the
+// request.
 type interimWriter struct{ w http.ResponseWriter }
 
 func (i interimWriter) Write(p []byte) (int, error) {

@@ -16,9 +16,8 @@ const (
 	// endGrace is how long agentd waits for requests in progress when it exits. One of them may be the request
 	// that stops agentd.
 	endGrace = time.Second
-	// handOverGrace is how long agentd waits for requests in progress when it restarts in place. It
-	// is longer than endGrace, because no new client is refused during this time: new clients wait
-	// for the restarted agentd.
+	// handOverGrace is how long agentd waits for requests in progress when it restarts in place. It can be
+	// longer than endGrace, because new clients are queued in the meantime instead of being refused.
 	handOverGrace = 5 * time.Second
 )
 

@@ -91,7 +91,8 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 	if err != nil {
 		return nil, err
 	}
-	// Do this for a retried request too: if the first attempt failed to start the session, the retry will start it.
+	// Apply the workspace's settings to a retried request too: if the first attempt failed to start the
+	// session, the retry will start it.
 	req.Dir = workspace.Inside(ws, s.Workspaces.Account.Expand(req.Dir))
 	req.Env = workspace.Variables(ws, req.Env)
 	return leave, nil

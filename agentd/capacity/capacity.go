@@ -1,7 +1,7 @@
 // Package capacity measures the machine's resources: processors, load, free memory, free disk space and running
 // work. It must not depend on the plane or the probes.
 //
-// A check reads the latest values from memory, so a hung disk delays only the Reader (R17).
+// Checks use cached values, so a hung disk delays the next measurement but never a check (R17).
 //
 // The plane skips its database write when a check's body is unchanged, so an idle machine should keep reporting
 // the same values. Rounding alone is not enough, because a value near a rounding boundary would flip back and
@@ -60,8 +60,8 @@ func poke(ch chan struct{}) {
 	}
 }
 
-// Run measures at once and then on request, until the context ends. On an idle machine it has no
-// timer, because waking the process costs more than a measurement.
+// Run takes a first measurement and then measures on request, until the context ends. It does not poll while
+// the machine is idle, to avoid waking the process.
 func (r *Reader) Run(ctx context.Context) {
 	var busy <-chan time.Time
 	r.Soon()
@@ -85,7 +85,7 @@ func (r *Reader) Run(ctx context.Context) {
 	}
 }
 
-// Read measures now, and waits for the result.
+// Read takes a measurement synchronously and stores the result.
 func (r *Reader) Read() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -107,8 +107,8 @@ func (r *Reader) Read() {
 	}
 }
 
-// floors has one flag for each threshold of the blockers disk_floor and memory_floor. A flag is true
-// while the machine is below that threshold (R30).
+// floors records which disk and memory thresholds the machine has fallen below. The thresholds are those of the
+// disk_floor and memory_floor blockers (R30).
 type floors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
 
 func floorsOf(c wire.Capacity) floors {

@@ -27,15 +27,15 @@ const (
 // Held is a private key together with its certificate, if the plane has issued one. A Held is immutable.
 type Held struct {
 	Machine string
-	// Answers identifies, by its timestamp, the rotation request that led to this key. It is zero if no rotation
-	// was requested.
+	// Answers is the timestamp of the rotation request for which this key was created, or zero if there was no
+	// request.
 	Answers time.Time
 	// URL is the address of the mutual TLS listener. Plane is the URL of the plane that issued the certificate.
 	URL, Plane string
 	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLife after IssuedAt, even if
 	// the certificate is valid for longer.
 	IssuedAt, Expires time.Time
-	// TLS is nil until there is a certificate.
+	// TLS is the key and certificate in the form that crypto/tls uses. It is nil until a certificate is issued.
 	TLS *tls.Certificate
 
 	key   *ecdsa.PrivateKey
@@ -118,8 +118,8 @@ func decode(b []byte) (*Held, error) {
 	if f.Chain == "" {
 		return h, nil
 	}
-	// Earlier versions of agentd stored certificates that this version refuses. In that case, keep
-	// only the key, so that the machine requests another certificate for it.
+	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
+	// the key, so that the machine requests a new certificate.
 	if n, err := h.with(wire.CertificateAnswer{Machine: f.Machine, Chain: f.Chain, URL: f.URL, IssuedAt: f.IssuedAt}, f.Plane); err == nil {
 		return n, nil
 	}

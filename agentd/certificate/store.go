@@ -33,13 +33,13 @@ type Store struct {
 	fs credential.FS
 	// machine returns the machine ID that is stored in the credential.
 	machine func() string
-	io      sync.Mutex // held while the disk is used, never during a network request
+	io      sync.Mutex // serializes disk access; never held during a network request
 
-	mu      sync.Mutex // never held while the disk is used
+	mu      sync.Mutex // guards the in-memory state; never held during disk access
 	held    [slots]*Held
 	damaged [slots]string
 	blocked error // why a file could not be read
-	tried   *Held // the next key, once a connection has succeeded with it; otherwise nil
+	tried   *Held // the staged key if its test connection has succeeded; otherwise nil
 	spoilt  *Held // key that was refused in a handshake and needs a new certificate
 	problem string
 }
@@ -48,8 +48,8 @@ type Store struct {
 func Open(d credential.FS, machine func() string) *Store {
 	s := &Store{fs: d, machine: machine}
 	s.Reload()
-	// The previous agentd process may already have presented the next key. If so, the plane now accepts no other
-	// key, so try that one first.
+	// The previous agentd process may already have authenticated with the key in certificate.next. If so, the
+	// plane now accepts no other key, so try that one first.
 	s.tried = s.held[next]
 	return s
 }
@@ -102,9 +102,8 @@ func (s *Store) mine(i slot) *Held {
 	return h
 }
 
-// Present returns the key to present, or nil if there is none. This is the next key if a connection
-// with it has worked, and otherwise the current key. Present does not check whether the key's
-// certificate has expired.
+// Present returns the key to use in TLS handshakes, or nil if there is none. It prefers the staged key
+// (certificate.next) once a connection with that key has succeeded. It does not check certificate expiry.
 func (s *Store) Present() *Held {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,8 +140,7 @@ func (s *Store) Earlier() (keys []*Held) {
 	return keys
 }
 
-// Usable reports whether h has a certificate that can be presented at the time `now`, by the
-// plane's clock.
+// Usable reports whether h has a usable certificate. `now` is the current time on the plane's clock.
 func (s *Store) Usable(h *Held, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,14 +160,14 @@ func (s *Store) Due(h *Held, now time.Time, plane string) bool {
 	return h.TLS == nil || h == s.spoilt || h.Plane != plane || now.Before(h.IssuedAt.Add(-early)) || !now.Before(h.IssuedAt.Add(time.Duration(float64(life)*h.at)))
 }
 
-// Tried records that a connection with the next key has worked.
+// Tried records that a test connection with the staged key h has succeeded.
 func (s *Store) Tried(h *Held) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tried = h
 }
 
-// Refused records that a connection using h failed. If h is the next key, checks stop using it until a test
+// Refused records that a connection using h failed. If h is the staged key, checks stop using it until a test
 // connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
 // certificate.
 func (s *Store) Refused(h *Held, handshake bool) {
@@ -183,8 +181,8 @@ func (s *Store) Refused(h *Held, handshake bool) {
 	}
 }
 
-// Stage returns the next key, and creates it if there is none (step 1 in doc.go). `answers` is the timestamp of
-// the plane's rotation request. The timestamp is ignored if the key already exists.
+// Stage returns the key in certificate.next, creating it if necessary (step 1 in doc.go). `answers` is the
+// timestamp of the plane's rotation request; it is stored only with a newly created key.
 func (s *Store) Stage(answers time.Time) (*Held, error) {
 	s.io.Lock()
 	defer s.io.Unlock()
@@ -236,7 +234,7 @@ func (s *Store) Certified(h *Held, a wire.CertificateAnswer, plane string) (*Hel
 	return nil, errors.New("the key is no longer on the disk")
 }
 
-// Promote makes the next key the current one (step 5 in doc.go).
+// Promote makes the staged key the current one (step 5 in doc.go).
 func (s *Store) Promote() error {
 	s.io.Lock()
 	defer s.io.Unlock()
@@ -288,9 +286,9 @@ func (s *Store) KeepLasting() error {
 // token.
 func (s *Store) Retire() error { return s.putAway(current) }
 
-// Abandon gives up the next key, for example after the plane has refused to certify it. The key's file is
-// renamed to certificate.previous. If that name is taken, the next key is deleted instead, because the previous
-// key may be the only one that the plane knows.
+// Abandon stops using the staged key, for example after the plane has refused to certify it. It renames
+// certificate.next to certificate.previous. If certificate.previous already exists, Abandon deletes the staged
+// key instead, because the older key may be the only one that the plane knows.
 func (s *Store) Abandon() error { return s.putAway(next) }
 
 func (s *Store) putAway(i slot) error {
@@ -365,7 +363,7 @@ func (s *Store) put(i slot, h *Held) error {
 	return nil
 }
 
-// wrote records err as the result of the last write, for Status, and returns it.
+// wrote saves the result of a write so that Status can report it. It returns err unchanged.
 func (s *Store) wrote(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

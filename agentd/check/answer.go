@@ -43,9 +43,9 @@ func (l *Loop) noteClock(err error) {
 	}
 }
 
-// unauthorized records that the plane refused a check with wire.CodeUnauthorized, and reports whether the
-// machine is known to be deleted. With a wrong gate token, checks never reveal a deletion. The machine finds
-// out only when it tries to fetch the current gate token, because that request needs no gate token.
+// unauthorized records that the plane refused a check with wire.CodeUnauthorized. It reports whether the plane
+// has said, in response to a gate token request, that this machine was deleted. A machine with an outdated gate
+// token has no other way to find out, because all its checks fail as unauthorized.
 func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,8 +132,8 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	if l.Skewed == nil || moved.Abs() <= offsetMatters {
 		return
 	}
-	// Call Skewed at most once per skewedGap. If that time has not passed yet, reportedOffset stays
-	// unchanged, so that the next check tries again.
+	// Rate-limit the Skewed callback to one call per skewedGap. A skipped call leaves reportedOffset unchanged,
+	// so the next check tries again.
 	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= skewedGap {
 		l.reportedOffset, l.skewedElapsed, l.clockSet = off, elapsed, false
 		l.Skewed()

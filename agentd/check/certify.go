@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listener returns the URL at which the machine presents its certificate. `named` is the URL that came with the
-// certificate. `planes` lists the planes that a person has confirmed through an install or a signed statement; nil
-// entries are ignored. If the host in `named` belongs to none of them, it is replaced by the host of planes[0]. The
-// port always comes from `named`. A compromised plane therefore cannot redirect the machine to another host (R27).
+// listener returns the URL to use for mutual TLS. Normally this is `named`, the URL that came with the
+// certificate. But if its host matches no entry in `planes`, listener substitutes the host of planes[0] and
+// keeps the port. This stops a compromised plane from redirecting the machine to another host (R27). `planes`
+// holds the addresses that a person confirmed in an install or a signed statement; nil entries are ignored.
 func listener(named string, planes ...*credential.Plane) string {
 	host, port := wire.HostOf(planes[0].URL), "443"
 	if to, err := url.Parse(named); err == nil {
@@ -67,8 +67,8 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 	}
 	defer c.Close()
 	if err := c.Reach(ctx); err != nil {
-		// Do not wrap err: a plane.ClockError would cause the blocker clock_skew. That would be wrong,
-		// because checks do not use this certificate yet and still work.
+		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker even though checks
+		// still work. They do not use this certificate yet.
 		err = fmt.Errorf("cannot use the client certificate at %s: %s", at, err)
 		l.setProblem(err.Error())
 		return false, err
@@ -155,9 +155,8 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held
 	if errors.As(err, &no) {
 		switch {
 		case no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind || no.Code == wire.CodeRevoked:
-			// The plane refused either the key or the bearer token. The next check presents the
-			// same token. If the plane refuses the check too, the machine tries its other
-			// credentials.
+			// The plane refused either the key or the bearer token. The next check shows which, because it uses
+			// the same token. If that check is refused too, the machine tries its other credentials.
 			l.mu.Lock()
 			r.certificateRefused = true
 			l.mu.Unlock()

@@ -12,12 +12,12 @@
 // A refusal never makes the loop discard a credential. The loop stops its checks only if the plane reports
 // twice, with `revoked`, that this machine was deleted (R22). Both answers must name this machine and come over
 // TLS that was verified with the plane's roots. They must be at least a minute apart, without another answer
-// between them. (In a test lab, the gap is six times the floor.) After the second answer, the loop waits until
-// a person installs the machine again.
+// between them. (In a test lab, the gap is six times the minimum check interval.) After the second answer, the
+// loop waits until a person installs the machine again.
 //
 // The plane may report a deletion that did not happen, for example if an attacker controls it. For 30 days, a
-// deleted machine therefore asks again once a day. Each time, it makes checks until the plane has reported the
-// deletion twice. If the plane accepts one of these checks, the machine continues as before.
+// deleted machine therefore asks again once a day. Each daily attempt ends once the plane has again reported
+// the deletion twice. If the plane accepts one of these checks, the machine continues as before.
 //
 // # Sleep and wrong clocks
 //
@@ -60,9 +60,9 @@ const (
 	wakeEvery = 15 * time.Second
 	idleWait  = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
-	// A deleted machine periodically asks the plane to confirm the deletion. The first attempt comes askAgainFirst
-	// after agentd starts, because some machines run only a few hours a day. Later attempts are askAgainEvery apart,
-	// and each times out after askAgainWithin. The attempts end askAgainFor after the deletion.
+	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
+	// after an hour of uptime, because some machines run only a few hours a day. It then asks once a day, and
+	// gives up 30 days after the deletion.
 	askAgainFirst  = time.Hour
 	askAgainEvery  = 24 * time.Hour
 	askAgainWithin = 15 * time.Minute
@@ -81,17 +81,17 @@ type Plane interface {
 // Loop is the check loop of one run of agentd.
 type Loop struct {
 	Store *credential.Store
-	// Dial makes a client for the plane whose URL and roots are in the credential files. It is
-	// called again after Reload.
+	// Dial returns a client for the given plane URL, trust roots and gate token. The loop calls it again after
+	// Reload.
 	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
-	// Body returns the content of a check, from memory.
+	// Body returns the content of a check. It must not access the disk.
 	Body func() wire.CheckBody
 	// Changed is called whenever a blocker may need to be raised or cleared: when the credential's state, the
 	// result of the last credential write, ClockProblem or CertificateProblem changes.
 	Changed func()
-	// Skewed is called when Offset has moved by more than offsetMatters from the last reported value, which is
-	// initially 0. Calls are at least skewedGap apart, unless the machine's own clock was set in between.
-	// Skewed must not block.
+	// Skewed is called when the clock offset to the plane has changed by more than `offsetMatters` since the
+	// previous call (or from zero, at first). Calls are at least `skewedGap` apart, unless the machine's clock
+	// was set in between. Skewed must not block.
 	Skewed func()
 	// Accepted, if it is not nil, is called with the plane's answer to each accepted check. It must
 	// not block.
@@ -99,10 +99,10 @@ type Loop struct {
 	// MutualTLS is nil if the machine can use only bearer tokens.
 	MutualTLS *MutualTLS
 	Log       hclog.Logger
-	// Clock compares the machine's clocks. If it is nil, the loop uses only Now and assumes that
-	// this time is right.
+	// Clock detects system sleep and changes to the wall clock. If Clock is nil, the loop trusts the time that
+	// the Now function returns.
 	Clock *clock.Watch
-	Now   func() time.Time // reads the wall clock; if it is nil, Clock or time.Now is used
+	Now   func() time.Time // reads the wall clock; defaults to the time from Clock, or to time.Now
 
 	instance string
 	kick     chan struct{}
@@ -174,7 +174,7 @@ func stripMonotonic(now func() time.Time) func() time.Time {
 	return func() time.Time { return now().Round(0) }
 }
 
-// Kick asks for an immediate check. The floor still applies (R10).
+// Kick requests a check as soon as the minimum time between checks has passed (R10).
 func (l *Loop) Kick() { poke(l.kick) }
 
 // Reload tells the loop that Store and MutualTLS.Certs have reread their files.
@@ -200,8 +200,8 @@ func (l *Loop) Status() *wire.LastCheck {
 	return &last
 }
 
-// Answered returns how long ago the plane last answered. ok is false if the plane has not answered
-// in this run. Setting the clock does not change the result.
+// Answered returns how long ago the plane last answered. ok is false if the plane has not answered since agentd
+// started. Setting the clock does not change the result.
 func (l *Loop) Answered() (age time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -470,9 +470,9 @@ func clip(s string) string {
 	return s[:max(0, strings.LastIndexByte(s[:wire.MaxBlockerText+1], ' '))]
 }
 
-// Last sends the last check before a stop. It has its own short deadline, because
-// the agent's context is already cancelled, and it ignores the floor (R10, R11). It
-// is called after Run has returned, or by Run itself.
+// Last sends the final check before agentd stops, without waiting for the minimum time between checks (R10,
+// R11). It uses its own short deadline, because the agent's context is already cancelled. Call it only from Run
+// or after Run has returned.
 func (l *Loop) Last(reason string) error {
 	cred, ok := l.ready()
 	if !ok {
@@ -491,8 +491,8 @@ func (l *Loop) Last(reason string) error {
 	for {
 		l.seq++
 		_, err = client.Check(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}))
-		// After many restarts, the plane can ask for a pause of a few seconds (R9). In that case,
-		// wait and send this check again, because no later check would report the stop.
+		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
+		// check, because no later check would report the stop.
 		var r *plane.Refusal
 		if end, _ := ctx.Deadline(); !errors.As(err, &r) || r.RetryAfter <= 0 || time.Until(end) <= r.RetryAfter {
 			return err

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// After askPreviousAfter consecutive unanswered checks, the machine asks the previous plane for newer signed
-// statements. It asks again each time the count doubles.
+// askPreviousAfter is the number of consecutive unanswered checks after which the machine looks for newer
+// signed statements at the plane's previous URL. It looks again each time the count doubles.
 const askPreviousAfter = 3
 
 // countUnanswered counts checks that the plane did not answer. Any answer, even a refusal, resets the count.

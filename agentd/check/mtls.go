@@ -44,7 +44,7 @@ type MutualTLS struct {
 	presented atomic.Pointer[tls.Certificate] // the certificate that the next request presents
 
 	// Only Run's goroutine uses these fields.
-	next       candidate // what to present next
+	next       candidate // the key or token to use in the next check
 	refusals   int       // number of refused checks in a row
 	unanswered int       // checks in a row that got no answer
 	client     MutualPlane
@@ -60,8 +60,7 @@ type MutualTLS struct {
 	problem            string // why the machine cannot use its certificate
 }
 
-// CertificateProblem says why the machine cannot use its client certificate, or is
-// empty.
+// CertificateProblem returns the reason why the machine cannot use its client certificate, or "" if it can.
 func (l *Loop) CertificateProblem() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +86,7 @@ func (l *Loop) setProblem(problem string) {
 type candidate int
 
 const (
-	newest candidate = iota // no check was refused: present the newest credential that has worked
+	newest candidate = iota // the default until a check is refused: the newest credential that has worked
 	nextKey
 	currentKey
 	bearerToken
@@ -253,8 +252,8 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.by, r.toBearer, r.certificateRefused = nil, false, false
-	// A plane restored from an older backup may know only an earlier key. If it has refused everything else,
-	// request a certificate for such a key.
+	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
+	// refused all current credentials, request a certificate for an earlier key.
 	if a.cert == nil && (r.Certs.Present() == nil || r.refusals > 2 && len(r.Certs.Earlier()) > 0) {
 		r.renew, r.renewEarlier = true, true
 	}
@@ -347,9 +346,8 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	return l.renewNow(ctx, client)
 }
 
-// afterBearer runs after the plane has accepted a check with the bearer token. If the machine has a key, the
-// plane no longer accepts it, so afterBearer retires the key. If a person asked for mutual TLS, afterBearer
-// creates a new key.
+// afterBearer runs after the plane has accepted a check with the bearer token. Any mutual TLS key is invalid
+// from then on, so afterBearer retires it. If a person asked for mutual TLS, afterBearer creates a new key.
 func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
 	wantsMTLS := req.Rotate != nil && req.RotateKind == wire.KindMTLS

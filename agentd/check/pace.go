@@ -12,26 +12,25 @@ const (
 	// baseFloor is the minimum time between two checks (R9).
 	baseFloor       = 10 * time.Second
 	defaultInterval = 30 * time.Second
-	// maxFloor is the highest floor that the plane can set. The longest interval is
-	// wire.MaxInterval.
+	// maxFloor is the highest value that the plane can set for the minimum time between checks.
 	maxFloor = 15 * time.Minute
-	// minTestFloor is the lowest floor in a test lab.
+	// minTestFloor is the shortest time between checks that a plane in a test lab can allow.
 	minTestFloor = 100 * time.Millisecond
-	// revokedGap is the minimum time between the two `revoked` answers that together end the checks
-	// (R22).
+	// revokedGap is how long a machine waits before it asks the plane to confirm a `revoked` answer. The checks
+	// stop only after that confirmation (R22).
 	revokedGap = time.Minute
-	labGap     = 6 // in a test lab, labGap × the test floor replaces revokedGap
+	labGap     = 6 // a test lab shortens revokedGap to this multiple of its floor
 )
 
 // pace decides when the next check is due. It holds the interval from the last
 // answer and the number of failed checks since then.
 type pace struct {
 	interval  time.Duration
-	told      time.Duration // the interval of the last answer; 0 before the first one
+	told      time.Duration // the check interval that the plane last requested; 0 before its first answer
 	floor     time.Duration
 	testFloor time.Duration
 	failures  int
-	scattered bool           // the last answer led to a random wait of up to a whole interval
+	scattered bool           // the current wait was chosen at random, up to a whole interval
 	kicked    bool           // Loop.Kick has cut the wait short
 	rand      func() float64 // returns a random number in [0, 1)
 }
@@ -40,10 +39,10 @@ func newPace() pace {
 	return pace{interval: defaultInterval, floor: baseFloor, rand: rand.Float64}
 }
 
-// answered applies an answer and returns the time until the next check. `lab` is true if the
-// machine is in a test lab, where the plane can lower the floor. After an outage, the machines
-// spread their checks over a whole interval, so that they do not all check at once (R19). They
-// do the same after their start, which may be part of a mass reboot, and if the interval grows much.
+// answered records the plane's answer and returns the time until the next check. If `lab` is true (a test lab),
+// the plane may lower the minimum time between checks. The wait is a random part of the interval after an
+// outage, after agentd starts, and after a large increase in the interval. These events can affect many
+// machines at once, and the random wait keeps their checks from arriving together (R19).
 func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	p.testFloor = 0
 	least := baseFloor
@@ -58,7 +57,8 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	}
 	p.interval = min(max(p.interval, p.floor), wire.MaxInterval)
 	grown := p.testFloor == 0 && p.interval > p.told*5/4
-	// Machines that start together also report their probes together, so a kicked check spreads nothing.
+	// If Kick cut a random wait short, choose a random wait again. Machines that boot together finish their
+	// probes and call Kick at the same time, so their checks are still in step.
 	p.scattered = p.failures > 0 || grown || p.scattered && p.kicked
 	p.failures, p.kicked, p.told = 0, false, p.interval
 	if p.scattered {

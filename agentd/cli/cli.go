@@ -58,8 +58,8 @@ func inDirs(run func(ctx context.Context, c *command.Call, d place.Dirs) error) 
 	}
 }
 
-// makeData creates the data directory and the log directory in it. Some service managers write to a
-// file in the log directory before agentd runs.
+// makeData creates the data directory and its log subdirectory. Some service managers write to a file in the
+// log directory before agentd runs.
 func makeData(data string) error {
 	if err := os.MkdirAll(filepath.Join(data, place.LogDir), 0o700); err != nil {
 		return fmt.Errorf("cannot create the data directory: %w", err)

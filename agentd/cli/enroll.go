@@ -146,7 +146,8 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 		return err
 	}
 	defer unlock()
-	// Update first. If the update fails, the machine keeps its version and its keys.
+	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
+	// update leaves the version and the keys as they were.
 	if machine != "" {
 		if err := e.proxy.apply(ctx, e.Notef); err != nil { // the update succeeds only if the new version reaches the plane
 			return err
@@ -222,9 +223,9 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	return enroll.OpenBundle(dir, e.signers)
 }
 
-// readSigners reads the --signers file and returns its public keys in the stored format, or nil if no file is
-// given. Before admission, it falls back to --initial-signers. An admitted machine ignores that flag, so that
-// rerunning a bundle cannot undo later changes to the signers.
+// readSigners returns the public keys from the --signers file in their storage format, or nil if no file is
+// given. A machine that is not admitted yet falls back to --initial-signers. An admitted machine ignores
+// --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
 func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	flag := "signers"
 	if e.String(flag) == "" && !admitted {
@@ -363,7 +364,7 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 // not reveal it.
 func (e *enrolling) show(a wire.EnrollAnswer) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
-		a.URL = e.planeURL + wire.PathApprovePage // the plane must not send the person to another server
+		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}
 	if e.Bool("jsonl") {
 		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
@@ -376,8 +377,8 @@ func (e *enrolling) show(a wire.EnrollAnswer) {
 	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
 }
 
-// checkService returns an error if no service manager can run the agent. It uses the plugins from this
-// program's own version, `id`, because the installed plugins may be too old to support the check.
+// checkService returns an error if no service manager can run the agent. It uses the plugins that ship with
+// this program (version `id`), because the installed ones may be too old to support `register --check`.
 func (e *enrolling) checkService(ctx context.Context, id string) error {
 	out, said, err := e.register(ctx, filepath.Join(place.VersionsDir, id), "--check")
 	if err == nil || ctx.Err() != nil {

@@ -33,9 +33,9 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 // is an error unless --replace is given. `roots` is the root certificate that the plane has just presented, or
 // planeclient.SystemRoots.
 //
-// The local state may not show a deletion yet: a running agent needs two checks to confirm it (R22), and a
-// stopped agent makes none. One answer is enough here, because the old credential is kept until a person
-// approves a new one.
+// goneFromPlane asks the plane directly, because the agent may not have noticed the deletion: it may be
+// stopped, or still waiting for the second answer that confirms a deletion (R22). One answer is enough here,
+// because the old credential is kept until a person approves a new one.
 func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (bool, error) {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	p, gate := creds.Plane()

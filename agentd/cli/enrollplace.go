@@ -32,8 +32,8 @@ func (e *enrolling) locate() error {
 		if err := e.refuseSecond(f); err != nil {
 			return err
 		}
-		// All accounts share the parent directory in system scope. If it cannot be created, makeData returns
-		// the error below.
+		// In system scope, all accounts share the parent directory. A failure to create it is ignored here,
+		// because makeData reports it below.
 		if parent := filepath.Dir(e.dirs.Data); e.scope == place.System && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}
@@ -49,8 +49,8 @@ func (e *enrolling) locate() error {
 	return makeData(e.dirs.Data)
 }
 
-// refuseSecond returns an error if the account has an agent in the other scope (user or system) but none in
-// this one. Enrolling would give the account a second machine.
+// refuseSecond returns an error if the account already has an agent, but only in the other scope (user or
+// system). Enrolling would register the same account as a second machine.
 func (e *enrolling) refuseSecond(f place.Facts) error {
 	registered := func(d place.Dirs) bool {
 		_, err := installation.ReadService(d.Data)

@@ -31,7 +31,7 @@ type local struct {
 // newLocal returns a client for mint.sock, which needs no token.
 func newLocal(run string) *local { return localAt(filepath.Join(run, place.MintSocket)) }
 
-// control sends a POST request that only agent.sock accepts.
+// control sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
 func control(ctx context.Context, run, path string) error {
 	var minted wire.TokenMinted
 	if err := newLocal(run).call(ctx, "POST", wire.PathTokens, wire.TokenMint{LifetimeS: 60}, &minted); err != nil {

@@ -61,8 +61,8 @@ func detectProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
 }
 
 // proxyPlan is a planned change to the machine's proxy setting. The new setting is stored only after a test
-// request has reached the plane with it, because a wrong setting could not be fixed remotely on a machine that
-// has no SSH access.
+// request has reached the plane with it. On a machine without SSH access, a wrong setting could not be fixed
+// remotely.
 type proxyPlan struct {
 	dirs   place.Dirs
 	stored *proxy.Setting // the setting on disk, or nil
@@ -111,8 +111,8 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 	default:
 		notef("HTTPS_PROXY of the login is ignored: %s", err)
 		if p.stored == nil {
-			// The service may have the same HTTPS_PROXY, so store an explicit "no proxy" setting. If a direct
-			// connection fails too, the first check reports the error.
+			// The service may inherit the same unusable HTTPS_PROXY, so store an explicit "no proxy" setting.
+			// If a direct connection fails too, the first check reports the error.
 			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
 		}
 	}

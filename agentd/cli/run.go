@@ -128,9 +128,9 @@ func bequeathed(pids []int) string {
 	return b.String()
 }
 
-// handOff replaces the program of this process. It tries the version on trial, then the version that `current`
-// names, and then the currently running program. It calls flush() before each attempt, because queued log lines
-// are lost when another program replaces this one.
+// handOff re-executes agentd. It tries the trial version, then the version that the `current` symlink points
+// to, and finally the running executable. It calls flush() before each attempt, because exec discards queued
+// log lines.
 func handOff(d place.Dirs, trial string, log hclog.Logger, flush func()) error {
 	self, err := os.Executable()
 	if err != nil {

@@ -25,14 +25,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// An update has to prove that it works.
+// An update is provisional until the new version has checked in with the plane.
 //
-// The running agent execs the new version while `current` still names the old one. A separate process, the
-// overseer, runs the old version and waits until the plane has answered a check from the new one. Only then
-// does the overseer switch `current`. A crash or power cut before that point therefore brings back the old
-// version, which is known to work. If the new version runs but never checks in, the overseer rolls back, even
-// if no person is connected (R4). The program that requested the update may safely take the same steps
-// concurrently.
+// The running agent execs the new version while the `current` symlink still points to the old one. A separate
+// process, the overseer, runs the old version and waits until the plane has answered a check from the new one.
+// Only then does the overseer switch `current`. A crash or power cut before that point therefore brings back
+// the old version, which is known to work. If the new version runs but never checks in, the overseer rolls
+// back, even if no person is connected (R4). The program that requested the update may safely take the same
+// steps concurrently.
 
 const (
 	// trialWithin is the time limit for a new version's first successful check.
@@ -56,8 +56,8 @@ func overseeCommand() *command.Command {
 		})}
 }
 
-// oversee starts the overseer of a trial and returns its process ID. If the overseer cannot start,
-// the update continues, and the program that requested the update must watch the new version.
+// oversee starts the process that monitors the new version after an update, and returns its PID. If that
+// process cannot start, the update continues, and monitoring is left to the program that requested the update.
 func oversee(d place.Dirs, t agent.Trial, log hclog.Logger) []int {
 	if t.Artifact == "" {
 		return nil
@@ -80,7 +80,8 @@ func oversee(d place.Dirs, t agent.Trial, log hclog.Logger) []int {
 	return []int{cmd.Process.Pid}
 }
 
-// overseer watches the new version. It runs the old version's program.
+// overseer monitors the new version after an update and rolls back if it fails. The overseer runs as a separate
+// process, from the old version's executable.
 type overseer struct {
 	dirs     place.Dirs
 	artifact string
@@ -116,8 +117,8 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 	}
 }
 
-// rollBack makes the agent restart as the version that `current` names. If the agent does not
-// restart, rollBack kills it.
+// rollBack asks the agent to restart as the old version, which the `current` symlink still points to. If the
+// agent does not restart, rollBack kills it.
 func (o *overseer) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveWithin)
 	defer cancel()

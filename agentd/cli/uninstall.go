@@ -36,7 +36,8 @@ import (
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
 // two parts would otherwise leave the machine unreachable.
 
-// reportWithin is how long the second part waits for the order to end and its result to reach the plane.
+// reportWithin is how long `agentd finish-uninstall` waits until the plane has the result of the uninstall
+// order.
 const reportWithin = 5 * time.Minute
 
 func lostWorkFlag() ufcli.Flag {
@@ -87,7 +88,7 @@ func uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-// uninstallLater drains the machine and starts the second part.
+// uninstallLater drains the machine and starts `agentd finish-uninstall` as a separate process.
 func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -123,7 +124,7 @@ func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 		return err
 	}
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
-	log.Error("the uninstall that an order started has failed", "code", fault.Of(err).Code) // the message can contain paths (R39)
+	log.Error("the uninstall that an order started has failed", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if c.Bool("undrain") {
 		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}

@@ -38,7 +38,7 @@ func update(ctx context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-// updateOlder updates a registered agent if b has a newer version.
+// updateOlder updates the installed agent if its service is registered and bundle b is newer.
 func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !artifact.Newer(b.Version(), enroll.CurrentVersion(e.dirs.Data)) {
 		return nil
@@ -46,8 +46,9 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	return e.update(ctx, b)
 }
 
-// place is Bundle.Place, with one exception: if the machine is admitted and its installed version is intact and
-// newer than b, it keeps that version and its artifact signers. The keys in an old bundle may be outdated.
+// place installs the bundle's files by calling Bundle.Place. However, an admitted machine that already has a
+// newer, intact version keeps that version and its artifact signers, because an old bundle may contain outdated
+// keys.
 func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
@@ -63,8 +64,8 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 		return err
 	}
 	current, installed := filepath.Join(e.dirs.Data, place.CurrentLink), enroll.CurrentVersion(e.dirs.Data)
-	// Also update if `current` already names b. Bundle.Place switches the link when the running version has been
-	// altered or is no longer trusted.
+	// Also update if the `current` symlink already points to this bundle's version. That happens when
+	// Bundle.Place finds that the running version was altered or is no longer trusted.
 	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}

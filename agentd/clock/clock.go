@@ -48,8 +48,8 @@ const (
 	Settle = 20 * time.Second
 	// recheck is how often the kernel's synchronization status is polled during a wait.
 	recheck = time.Second
-	// matters is how far the clocks must diverge to indicate sleep or a clock step. It is far more than any
-	// delay between reading one clock and the next.
+	// `matters` is the smallest divergence between clocks that is treated as sleep or a clock step. It is large
+	// enough that the delay between reading two clocks cannot cause a false alarm.
 	matters = 10 * time.Second
 	// If agentd starts less than `fresh` after boot, the clock may still be wrong, so agentd waits for it to be
 	// synchronized.
@@ -66,8 +66,8 @@ type Reading struct {
 // Source reads a machine's clocks.
 type Source struct {
 	Read func() Reading
-	// Synced reports whether the kernel knows that the wall clock is synchronized.
-	// It is true on systems whose kernel cannot tell.
+	// Synced reports whether the wall clock is synchronized, according to the kernel. It always returns true if
+	// the kernel does not provide this status.
 	Synced func() bool
 }
 
@@ -88,7 +88,7 @@ type Watch struct {
 	mu    sync.Mutex
 	last  Reading
 	held  bool
-	since time.Duration // when the wait began, on the monotonic clock; valid while held is true
+	since time.Duration // monotonic time at which the wait for clock sync began; valid only if `held`
 }
 
 // New returns a Watch and takes the initial reading, which the first call to Look compares against.
@@ -100,7 +100,7 @@ func New(src Source) *Watch {
 	return w
 }
 
-// Now returns the wall clock.
+// Now returns the wall-clock time.
 func (w *Watch) Now() time.Time { return w.src.Read().Wall }
 
 // Elapsed returns the time since an arbitrary point. If the machine has a clock that counts the
@@ -124,7 +124,7 @@ func (c Change) Matters() bool {
 	return c.Slept > matters || c.Stepped > matters || c.Stepped < -matters
 }
 
-// Look compares the clocks with the last reading.
+// Look reads the clocks and reports any sleep or clock step since the previous reading.
 func (w *Watch) Look() Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()

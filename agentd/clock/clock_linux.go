@@ -37,7 +37,7 @@ const staUnsync = 0x40
 func synced() bool {
 	var tx syscall.Timex
 	if _, err := syscall.Adjtimex(&tx); err != nil {
-		return true // the kernel cannot tell
+		return true // the status is unavailable, so do not make the caller wait
 	}
 	return disciplined(&tx)
 }
@@ -45,8 +45,9 @@ func synced() bool {
 // unknownError is the Maxerror that the kernel reports for an unsynchronized clock, in microseconds.
 const unknownError = 16_000_000
 
-// disciplined reports whether a time service has synchronized the clock. Without rtcsync, chrony leaves
-// STA_UNSYNC set and only lowers the maximum error (set_sync_status in its sys_timex.c).
+// disciplined reports whether a time service has synchronized the clock. Testing STA_UNSYNC is not enough:
+// unless its rtcsync option is on, chrony leaves that flag set and only lowers the maximum error (see
+// set_sync_status in chrony's sys_timex.c).
 func disciplined(tx *syscall.Timex) bool {
 	return tx.Status&staUnsync == 0 || tx.Maxerror < unknownError
 }

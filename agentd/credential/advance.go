@@ -117,7 +117,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	return c, nil
 }
 
-// wrote records err as the result of the last write, for Status, and returns it.
+// wrote saves the result of a write so that Status can report it. It returns err unchanged.
 func (s *Store) wrote(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,8 +153,8 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 	return nil
 }
 
-// moveToNext updates the in-memory state after the lost credential c has been written back to disk as
-// credential.next.
+// moveToNext records in memory that c is now stored as credential.next. It is used when c's file has
+// disappeared and agentd has written it back under that name.
 func (s *Store) moveToNext(c *Credential) [slots]*Credential {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -239,7 +239,8 @@ func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
 }
 
 // returnTo reinstates c, the credential in credential.lasting, as the current one. It deletes all later
-// credentials, because the plane has forgotten them. The next call of prepare creates the generation after c.
+// credentials, which a plane restored from a backup no longer knows. The next call of prepare creates the
+// generation after c.
 func (s *Store) returnTo(c *Credential, held [slots]*Credential, damaged [slots]string) error {
 	for _, i := range []slot{next, previous} {
 		if held[i] != nil {

@@ -20,8 +20,8 @@ import (
 // maxFile is the largest file that is read, in bytes.
 const maxFile = 1 << 20
 
-// FS is the directory that contains the files. The package must keep its invariant if the process crashes after
-// any call to an FS method.
+// FS is the directory that holds the credential files. The process may crash after any FS call, so callers must
+// order their calls such that a usable credential is always on disk.
 type FS interface {
 	Read(name string) ([]byte, error)
 	Write(name string, data []byte) error // creates a new file with mode 0600
@@ -34,7 +34,7 @@ type FS interface {
 	Lock() (unlock func(), err error)
 }
 
-// Dir is the FS of a real directory.
+// Dir implements FS for a directory on disk.
 type Dir string
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
@@ -97,8 +97,8 @@ type Credential struct {
 	Machine    string
 	Generation int64
 	Secret     secret.Text
-	// Answers identifies, by its timestamp, the rotation request that led to this generation. It is zero if no
-	// rotation was requested. It is stored in the same file as the secret, so the two cannot get out of step (R16).
+	// Answers is the timestamp of the rotation request for which this secret was created, or zero if there was
+	// no request. It is stored in the same file as the secret, so the two cannot get out of step (R16).
 	Answers time.Time
 }
 
@@ -146,8 +146,8 @@ func decode(b []byte) (*Credential, error) {
 	return c, nil
 }
 
-// Replace writes a file. It writes and syncs a temporary file, renames it, syncs
-// the directory and reads the result back.
+// Replace atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
+// reads the result back.
 func Replace(d FS, name string, data []byte) error {
 	tmp := name + ".tmp"
 	if err := d.Write(tmp, data); err != nil {

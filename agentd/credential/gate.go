@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// All machines share the gate token, so it has no generations. The plane names the version that it wants. A new
-// version is written to gate.next, synced and read back before it is presented. Once the plane has accepted
-// that version, the file is renamed to `gate`. The disk therefore always holds the version that was accepted
-// last. If the disk is full, the machine keeps that version and reports the problem.
+// All machines share the gate token, and the plane tells them which version to use. A new version is written to
+// gate.next, synced and read back before it is presented. Once the plane has accepted that version, the file is
+// renamed to `gate`. The disk therefore always holds the version that was accepted last. If the disk is full,
+// the machine keeps that version and reports the problem.
 //
 // If the plane refuses a check, the machine cannot know whether the gate token or
 // the credential is wrong. It then fetches the gate token. This request needs the
@@ -21,8 +21,8 @@ import (
 // gateNextFile holds a gate token that was fetched and that the plane has not accepted yet.
 const gateNextFile = GateFile + ".next"
 
-// Fetcher gets material from the plane, authenticating with c. If the plane distributes a version other than
-// the requested one, m is nil and `want` is the plane's version.
+// Fetcher downloads one version of a material, such as the gate token, authenticating with c. If the plane
+// currently distributes another version, m is nil and `want` is that version.
 type Fetcher interface {
 	Material(ctx context.Context, c Credential, kind string, version int64) (m *wire.Material, want int64, err error)
 }
@@ -85,8 +85,8 @@ func (s *Store) readGate() (g gates, err error) {
 	return g, nil
 }
 
-// adopt replaces the tokens with those on disk. If gate.next is unchanged, adopt keeps the record of whether
-// the plane accepted or refused that token.
+// adopt replaces the in-memory gate tokens with those read from disk. If gate.next is unchanged, it stays
+// marked as accepted or refused.
 func (g *gates) adopt(disk gates) {
 	if g.next != nil && disk.next != nil && *g.next == *disk.next {
 		disk.nextRefused, disk.nextAccepted, disk.heldAccepted = g.nextRefused, g.nextAccepted, g.heldAccepted
@@ -130,7 +130,7 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	}
 	s.mu.Unlock()
 	m, _, err := f.Material(ctx, c, wire.MaterialGate, want)
-	if err != nil || m == nil { // if m is nil, wait for the next check: its answer names the version that the plane wants now
+	if err != nil || m == nil { // m is nil if the plane's version has changed again; the next check reports it
 		return false, err
 	}
 	return s.stageGate(m)

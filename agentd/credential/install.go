@@ -54,7 +54,7 @@ func checkDocument(doc *wire.Credential) error {
 	return checkPlane(doc.Plane)
 }
 
-// plain reports whether s can be one word in an HTTP header.
+// plain reports whether s is safe to send as a single word in an HTTP header.
 func plain(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] <= ' ' || s[i] > '~' {
@@ -85,9 +85,9 @@ const (
 	Replaced  = "replaced" // this credential replaced an old one, such as that of a deleted machine
 )
 
-// Install stores the credential that an installer provides. Unless `force` is set, it refuses to replace a
-// working credential that belongs to another plane, or that is at least as new as the provided one for the same
-// machine. Repeating an install changes nothing.
+// Install stores the credential that an installer provides. Repeating an install changes nothing. Unless
+// `force` is set, Install refuses to replace a working credential in two cases: the existing credential is for
+// another plane, or it is for the same machine and at least as new.
 //
 // Install first renames the old credential, then writes the plane's URL and the gate token, and writes the new
 // credential last. Even after a crash in between, the machine therefore never sends a credential to the wrong
@@ -193,7 +193,7 @@ func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error 
 		case damaged[i] != "":
 			err = s.setAside(i, damaged)
 		case held[i] == nil:
-		case held[current] == nil && i == next: // without a current credential, keep the one in credential.next
+		case held[current] == nil && i == next: // there is no current credential, so save credential.next instead
 			err = s.fs.Rename(names[i], replacedFile)
 		default:
 			err = s.fs.Remove(names[i])
@@ -209,7 +209,7 @@ func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error 
 }
 
 func (s *Store) writePlane(doc *wire.Credential) error {
-	// An install ends a rotation that was in progress.
+	// An install cancels any pending change to the plane's URL or trust roots.
 	if err := s.fs.Remove(nextPlaneFile); err != nil {
 		return err
 	}
@@ -229,6 +229,6 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 	if err := Replace(s.fs, GateFile, []byte(doc.Gate.Line())); err != nil {
 		return err
 	}
-	// An install ends a rotation that was in progress.
+	// An install cancels any pending gate token rotation.
 	return s.fs.Remove(gateNextFile)
 }

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// This file changes the plane's URL and trust roots.
+// This file updates the plane URL and the trust roots that a machine uses.
 //
 // Invariant: plane.json always holds a configuration that either came from an install or has been shown to
 // work. Only a statement that was signed by one of this machine's signers can change it.
@@ -59,7 +59,7 @@ import (
 // certificate. Such a machine therefore stops asking the previous plane once askPreviousFor has passed since
 // the change.
 
-// Names of the files.
+// Names of files in the data directory.
 const (
 	SignersFile       = place.SignersFile
 	nextPlaneFile     = "plane.next"
@@ -70,8 +70,8 @@ const (
 // plane's URL or roots have changed. The limit applies only if the machine trusts the system's roots.
 const askPreviousFor = 30 * 24 * time.Hour
 
-// Try checks that the plane at p recognizes this machine. m is the signed statement that changes
-// the configuration to p.
+// Try tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this
+// machine. m is the signed statement that proposes p.
 type Try func(ctx context.Context, p Plane, m *wire.Material) error
 
 // signedKinds are the kinds of material that a person signs, in the order in which they are applied. Roots come
@@ -86,8 +86,8 @@ func (p *Plane) Version(kind string) int64 {
 	return p.TrustVersion
 }
 
-// has reports whether p already has the statement's URL or roots. The roots match even if p has additional ones: an
-// install may store retired roots next to the current root, and applying the statement removes the retired ones.
+// `has` reports whether p already contains the URL or root certificates that st specifies. Extra roots in p are
+// allowed, because an install may have stored retired roots too. Applying the statement removes those.
 func (p *Plane) has(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)
@@ -97,16 +97,16 @@ func (p *Plane) has(st *wire.Statement) bool {
 
 // moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
 type moves struct {
-	failures map[string]int // failed trials in a row, by kind
-	skip     map[string]int // number of checks to wait before the next trial, by kind
+	failures map[string]int // consecutive failed attempts, by statement kind
+	skip     map[string]int // checks to wait before the next attempt, by statement kind
 	problem  string         // why the last statement was not accepted
 	staged   bool           // plane.next may exist
 }
 
-// maxFailures caps the backoff, so that a statement is skipped for at most 63 checks.
+// maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 checks.
 const maxFailures = 6
 
-// Reasons for which a statement is refused without a trial.
+// These errors reject a signed statement before its URL or roots are tested.
 var (
 	errNoSigners = errors.New("this machine has no signers, so it accepts no statements")
 	errOther     = errors.New("the statement is for another plane")
@@ -234,8 +234,8 @@ func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, 
 	return false, nil
 }
 
-// seek returns the statement of this kind that the plane distributes. It returns nil if the machine
-// already has that version or a higher one.
+// seek fetches the plane's current signed statement of the given kind. It returns nil unless that statement is
+// newer than version `has`.
 func (s *Store) seek(ctx context.Context, f Fetcher, kind string, has int64) (*wire.Material, error) {
 	var last error
 	for _, c := range s.credentials() {
@@ -267,7 +267,8 @@ func (s *Store) credentials() (out []Credential) {
 	return out
 }
 
-// move stages a statement, tries it, and keeps it or rolls it back.
+// move saves a signed statement to plane.next and tests the new configuration. It commits the change if the
+// test succeeds, and discards it otherwise.
 func (s *Store) move(ctx context.Context, m *wire.Material, try Try) (moved bool, err error) {
 	held, next, err := s.stageStatement(m)
 	if err != nil {
@@ -331,7 +332,8 @@ func (s *Store) stageStatement(m *wire.Material) (held, next Plane, err error) {
 	return *p, next, Replace(s.fs, nextPlaneFile, append(b, '\n'))
 }
 
-// decide tries a staged statement, and then keeps it or rolls it back.
+// decide tests the configuration from the staged statement. It commits the change if the test succeeds, and
+// discards it otherwise.
 func (s *Store) decide(ctx context.Context, held, next Plane, m *wire.Material, try Try) (moved bool, err error) {
 	if next.URL != held.URL || next.RootsPEM != held.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
@@ -349,7 +351,7 @@ func (s *Store) decide(ctx context.Context, held, next Plane, m *wire.Material, 
 	return true, s.refusedStatement(nil)
 }
 
-// keep writes a configuration to plane.json after its trial has succeeded.
+// keep writes a successfully tested configuration to plane.json.
 func (s *Store) keep(held Plane, m *wire.Material) error {
 	s.io.Lock()
 	defer s.io.Unlock()
@@ -358,8 +360,8 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 		return err
 	}
 	defer unlock()
-	// An install can replace the configuration or remove a signer during the trial, so check both
-	// again.
+	// An install may have replaced plane.json or removed a signer while the new configuration was being tested,
+	// so verify both again.
 	if now, err := s.decodePlane(PlaneFile); err != nil || *now != held {
 		return errors.New("the configuration changed during the trial")
 	}

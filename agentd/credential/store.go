@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Names of the files.
+// Names of files in the data directory.
 const (
 	CurrentFile  = "credential"
 	NextFile     = "credential.next"
@@ -56,8 +56,8 @@ type Record struct {
 	Machine    string    `json:"machine"`
 	Generation int64     `json:"generation"`
 	At         time.Time `json:"at"`
-	// Since is when the plane began to accept this combination of Generation and Key. Key is the ID of the client
-	// certificate's key, or "" if the machine presented a bearer token.
+	// Since is when the plane first accepted the credential that the Generation and Key fields identify. Key is
+	// the client certificate's key ID, or "" for a bearer token.
 	Since time.Time `json:"since,omitzero"`
 	Key   string    `json:"key,omitempty"`
 	// NoLab is true if the machine is known not to be in a test lab (see Store.Lab).
@@ -68,8 +68,8 @@ type Record struct {
 // not written after every check.
 const recordInterval = 10 * time.Minute
 
-// Rotator sends the digest of the next generation to the plane and authenticates with c. If the
-// plane refuses c with wire.CodeBehind, the error has a method Behind that returns true.
+// Rotator sends the digest of the machine's next secret to the plane, authenticating with c. If the plane
+// refuses c as outdated (wire.CodeBehind), the error's Behind method returns true.
 type Rotator interface {
 	Rotate(ctx context.Context, c Credential, req wire.RotateRequest) error
 }
@@ -77,15 +77,14 @@ type Rotator interface {
 // Behind is implemented by errors that can report that the presented credential has been superseded.
 type Behind interface{ Behind() bool }
 
-// Store holds a machine's credential. It is safe for concurrent use. Methods that
-// use the disk wait for each other.
+// Store holds a machine's credential. It is safe for concurrent use. Disk access is serialized.
 type Store struct {
 	fs FS
-	io sync.Mutex // held while the disk is used, never during a network request
+	io sync.Mutex // serializes disk access; never held during a network request
 	// unsynced means that the directory has changes that a power cut could undo. It is guarded by s.io.
 	unsynced bool
 
-	mu          sync.Mutex // never held while the disk is used
+	mu          sync.Mutex // guards the in-memory state; never held during disk access
 	held        [slots]*Credential
 	damaged     [slots]string
 	blocked     error // why a file could not be read or synced
@@ -146,8 +145,9 @@ func (s *Store) reload() (lost *Credential) {
 			damaged[i] = fmt.Sprintf("%s: %v", name, err)
 		}
 	}
-	// After any rotation, the files name the same machine and their generations are in order. If not, another
-	// program has changed them. In that case, trust only the file `credential`, and report the others as damaged.
+	// A rotation always leaves files with the same machine ID and with generations in order. Any other state
+	// means that another program changed them. In that case, trust only the file `credential`, and report the
+	// others as damaged.
 	if c := held[current]; c != nil {
 		for _, i := range []slot{next, previous, lasting} {
 			o := held[i]
@@ -261,7 +261,7 @@ func (s *Store) Plane() (*Plane, *wire.CredentialGate) {
 	return s.plane, s.gates.present()
 }
 
-// Present returns the credential to present now.
+// Present returns the credential with which the machine should authenticate next.
 func (s *Store) Present() (Credential, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -274,9 +274,9 @@ func (s *Store) Present() (Credential, bool) {
 	return Credential{}, false
 }
 
-// Lab reports whether the machine is in a test lab, where the plane may lower the floor (R9). `testFloor` says
-// whether the latest answer contained a test floor. A machine is in a lab only if every answer since the
-// machine was installed contained one, so a compromised plane cannot turn ordinary machines into lab machines.
+// Lab reports whether the machine is in a test lab, where the plane may allow more frequent checks (R9).
+// `testFloor` says whether the plane's latest answer allowed them. Lab returns true only if every answer since
+// the install did, so a compromised plane cannot switch an ordinary machine to lab mode.
 func (s *Store) Lab(testFloor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -337,7 +337,7 @@ func (s *Store) Refused(c Credential, code string) {
 	if !c.is(s.held[s.cursor]) {
 		return // c is no longer the presented credential, because the files have changed
 	}
-	s.accepted = nil // the refusal is newer than the last success
+	s.accepted = nil // a refusal overrides any earlier acceptance
 	switch code {
 	case wire.CodeUnauthorized:
 		s.state = wire.CredentialUnauthorized
@@ -383,7 +383,7 @@ type Status struct {
 	Refused string
 }
 
-// Status returns the state from memory.
+// Status returns the credential's state without accessing the disk.
 func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,8 +35,8 @@ const (
 	maxSig      = 16 << 10
 )
 
-// OpenBundle verifies the signature of the manifest in dir (R3). Place verifies the
-// files.
+// OpenBundle verifies the signature of the manifest in dir (R3). The listed files are verified later, by
+// Bundle.Place.
 func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	refuse := func(format string, args ...any) error {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact in %s is refused: "+format, append([]any{dir}, args...)...)
@@ -73,7 +73,7 @@ const SignersFile = "artifact-signers"
 // Version returns the version of the artifact.
 func (b *Bundle) Version() string { return b.manifest.Version }
 
-// CurrentVersion returns the version that `current` names, or "" if it is not known.
+// CurrentVersion returns the version that the `current` symlink points to, or "" if it is not known.
 func CurrentVersion(data string) string {
 	b, _ := artifact.ReadFile(filepath.Join(data, place.CurrentLink, artifact.ManifestFile), maxManifest)
 	m, err := artifact.ParseManifest(b)
@@ -83,8 +83,8 @@ func CurrentVersion(data string) string {
 	return m.Version
 }
 
-// CurrentIntact reports whether the version that `current` names is unchanged, and was signed with a
-// key that the machine trusts.
+// CurrentIntact reports whether the active version (the `current` symlink) is unmodified and signed by a
+// trusted key.
 func CurrentIntact(data string) bool {
 	signers, err := artifact.LoadSigners(filepath.Join(data, SignersFile))
 	if err != nil {
@@ -107,8 +107,8 @@ func (b *Bundle) Store(data string) error {
 	return nil
 }
 
-// Place stores the artifact and the signers. It points `current` at the artifact, unless `current` already
-// names an intact version signed by one of these signers.
+// Place stores the artifact and the signers. It points the `current` symlink at the artifact, unless the
+// symlink already leads to an intact version signed by one of these signers.
 func (b *Bundle) Place(data string, signers artifact.Signers) error {
 	if err := b.Store(data); err != nil {
 		return err

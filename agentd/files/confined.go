@@ -17,8 +17,8 @@ type confinedRoot struct {
 	root *os.Root
 }
 
-// Confine opens the directories. The first one must exist. The others are skipped if they do not
-// exist. A symlink is treated as missing. The caller closes the result.
+// Confine returns a Tree that is limited to dirs. The first directory must exist; other missing directories are
+// skipped. A symlink is treated as a missing directory. The caller must close the result.
 func Confine(dirs ...string) (*Confined, error) {
 	c := &Confined{}
 	for i, dir := range dirs {
@@ -35,7 +35,7 @@ func Confine(dirs ...string) (*Confined, error) {
 	return c, nil
 }
 
-// openRoot opens a directory that is not a symlink.
+// openRoot opens a directory. It fails if dir is a symlink.
 func openRoot(dir string) (*os.Root, error) {
 	named, err := os.Lstat(dir)
 	if err != nil {

@@ -75,7 +75,7 @@ type Files struct {
 	parent *Files // if set, this Files uses the locks of parent (see Within)
 
 	mu    sync.Mutex
-	names map[string]*nameLock // names that are being written to or removed
+	names map[string]*nameLock // locks for the directory entries that are being written or removed
 }
 
 // nameLock is the lock of one directory entry.
@@ -193,8 +193,8 @@ func fileType(m fs.FileMode) string {
 	return wire.FileDevice
 }
 
-// etag returns a value that changes when the name leads to another file, or when the file's
-// content or attributes change. It includes the ctime, which programs cannot set.
+// etag returns a value that changes whenever the file is replaced or its content or attributes change. It
+// includes the ctime, because programs cannot forge that timestamp.
 func etag(st fs.FileInfo) string {
 	s, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -327,8 +327,8 @@ func (f *Files) containsHome(at string) bool {
 	}
 }
 
-// Remove removes a file, a symlink or an empty directory. It removes a directory with its contents
-// only if `all` is true. If `tag` is not empty, the file must have this ETag.
+// Remove removes a file, a symlink or an empty directory. If `all` is true, it also removes a non-empty
+// directory. If `tag` is not empty, the file must have this ETag.
 func (f *Files) Remove(p, tag string, all bool) error {
 	at, err := f.resolve(p)
 	if err != nil {

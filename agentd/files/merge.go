@@ -125,8 +125,8 @@ func parseObject(b []byte) ([]member, error) {
 	return members, nil
 }
 
-// mergeMembers encodes an object: the existing members with their new values, followed by the new
-// members.
+// mergeMembers returns a JSON object in which the members of `over` override those of `there`. Existing keys
+// keep their order, and new keys are appended.
 func mergeMembers(there, over []member) []byte {
 	place := map[string]int{}
 	all := append([]member(nil), there...)

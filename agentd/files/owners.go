@@ -21,7 +21,7 @@ type owners struct {
 	known map[[2]int][2]string
 }
 
-// names returns the names of a user and a group. It returns "" for an ID that has no name.
+// `names` looks up the user name for uid and the group name for gid. An unknown ID yields "".
 func (o *owners) names(uid, gid int) (userName, groupName string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -48,8 +48,8 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 	return place, nil
 }
 
-// Confined reports whether access is limited to a tree. In that case, the caller must not open
-// files by path.
+// Confined reports whether f is restricted to certain directories. If so, the caller must not open files
+// directly by path, which would bypass the restriction.
 func (f *Files) Confined() bool {
 	_, free := f.Tree.(Everything)
 	return !free

@@ -23,12 +23,12 @@ import (
 // Content is the new content of a file, with the conditions for writing it.
 type Content struct {
 	Path string
-	// Mode is octal. If it is empty, an existing file keeps its mode, and a new file gets the mode that the
-	// account's umask allows.
+	// Mode is the file mode in octal, such as "0644". If it is empty, an existing file keeps its mode, and a
+	// new file gets the mode that the account's umask allows.
 	Mode       string
 	OnConflict string // one of the wire.Conflict constants; "" means replace
-	// Match is the ETag that the existing file must have. "*" means that a file must exist, and
-	// "" that there is no condition.
+	// Match is the ETag that the existing file must have. "*" matches any existing file. If Match is empty, the
+	// ETag is not checked.
 	Match string
 	Body  io.Reader
 	// Sum is called once Body has been read to the end. It returns the sender's SHA-256 in hexadecimal, or "" if
@@ -39,8 +39,8 @@ type Content struct {
 // tempName is the prefix of temporary files.
 const tempName = ".fleet-tmp-"
 
-// Write replaces the content of a file completely, or changes nothing. If the path is a symlink,
-// Write replaces the content of the link's target and keeps the link.
+// Write atomically replaces the content of a file. If the path is a symlink, Write replaces the link's target
+// and keeps the link.
 func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	at, err := f.resolve(c.Path)
 	if err != nil {
@@ -74,8 +74,8 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	return f.Stat(at, false)
 }
 
-// followLinks follows symlinks at the end of a path. The FileInfo is nil if the file does
-// not exist.
+// followLinks resolves symlinks in the last component of a path. The FileInfo is nil if the target does not
+// exist.
 func (f *Files) followLinks(at string) (string, fs.FileInfo, error) {
 	for range 40 { // Linux follows at most 40 symlinks
 		if strings.HasSuffix(at, "/") {
@@ -143,7 +143,7 @@ type writeOp struct {
 	files   *Files
 	at      string
 	content Content
-	perm    *fs.FileMode // nil keeps the mode, or uses the default for a new file
+	perm    *fs.FileMode // if nil, an existing file keeps its mode and a new file gets the default
 	sum     hash.Hash    // SHA-256 of the received content
 }
 

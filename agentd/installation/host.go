@@ -84,8 +84,8 @@ func Foreign(data string) (bool, error) {
 	if err != nil || s.Runs(thisHost()) != data {
 		return err == nil, err
 	}
-	// This host may have taken the lock itself, before it was renamed. Return an error, so that the service
-	// manager tries again.
+	// The other host that seems to hold the lock may be this host under its former hostname. Return an error,
+	// so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the host %s has the same machine ID and has locked %s", rival, data)
 	}
@@ -125,7 +125,7 @@ func MarkShared(data string) error {
 	return os.WriteFile(filepath.Join(data, place.SharedFile), nil, 0o600)
 }
 
-// OfProgram returns the data directory that contains this program, or "".
+// OfProgram returns the data directory that contains the running executable, or "" if there is none.
 func OfProgram() string {
 	self, err := os.Executable()
 	if err == nil {

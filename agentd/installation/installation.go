@@ -34,7 +34,8 @@ func Local(a account.Account, getenv func(string) string) place.Facts {
 	return f
 }
 
-// ioregTimeout is long, because a timeout is fatal: place.Resolve needs the UUID that ioreg prints.
+// ioregTimeout limits how long the macOS ioreg command may run. It is generous, because agentd cannot find its
+// directories without the UUID that ioreg prints.
 const ioregTimeout = 30 * time.Second
 
 // machineID returns the operating system's machine ID for place.Facts. The result is cached.
@@ -57,9 +58,9 @@ var machineID = sync.OnceValue(func() string {
 	return ""
 })
 
-// Find returns an installation's directories. If not empty, `data` overrides the data directory and `run` the
-// runtime directory. By default, Find looks for the account's user-scope installation, then for its
-// system-scope installation, and then for the one that contains this program.
+// Find returns an installation's directories. The optional arguments `data` and `run` override the data
+// directory and the runtime directory. By default, Find looks for the account's user-scope installation, then
+// for its system-scope installation, and then for the one that contains this program.
 func Find(a account.Account, getenv func(string) string, data, run string) (place.Dirs, error) {
 	if data == "" {
 		d, err := Resolve(Local(a, getenv))
@@ -125,7 +126,7 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 }
 
 // Prepare creates the runtime directory if it does not exist. It fails if the directory is not private (see
-// CheckPrivate), or if its path leaves no room for the socket names.
+// CheckPrivate), or if socket paths inside it would be too long.
 func Prepare(run string) error {
 	if len(run) > place.MaxRuntimeDir {
 		return fmt.Errorf("the path of the runtime directory %s has %d bytes; the limit is %d", run, len(run), place.MaxRuntimeDir)

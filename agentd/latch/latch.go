@@ -71,8 +71,8 @@ func (l Latch) Present() bool { return l.inRuntime() || exists(l.lasting) }
 // The service manager does not see such a latch.
 func (l Latch) Temporary() bool { return l.inRuntime() && !exists(l.lasting) }
 
-// inRuntime reports whether the temporary file exists. It ignores a file owned by another account, because the
-// runtime directory may be under /tmp.
+// inRuntime reports whether the latch file exists in the runtime directory. It ignores a file owned by another
+// account, because the directory may be under /tmp, where anyone can create files.
 func (l Latch) inRuntime() bool {
 	_, err := durable.ReadPrivate(l.temporary, 256)
 	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil

@@ -94,10 +94,9 @@ func (l *File) kept() (all []byte) {
 	return all
 }
 
-// Follow writes the last n lines and then every new line, until the context ends or w fails. If
-// `after` is not empty, Follow starts after the last occurrence of this text in the log instead. If
-// the log no longer contains the text, Follow starts with the oldest line. A reader that reconnects
-// can therefore continue where it stopped. Follow calls flush after each write.
+// Follow writes the last n lines and then every new line, until the context ends or a write fails. It calls
+// flush after each write. To resume, a reader passes the last text that it received as `after`. Follow then
+// ignores n and starts after the last occurrence of that text, or at the oldest line if the text is gone.
 func (l *File) Follow(ctx context.Context, n int, after string, w io.Writer, flush func()) error {
 	ch := make(chan []byte, 256)
 	l.mu.Lock()

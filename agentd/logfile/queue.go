@@ -11,10 +11,9 @@ import (
 // maxQueued is the maximum number of log lines that can be queued while the disk is slow.
 const maxQueued = 1024
 
-// Queue is an io.Writer for whole lines. Write never waits, so a disk that hangs cannot block the
-// code that writes to the log (R17). One goroutine writes the lines to the underlying writer. If
-// too many lines wait, new ones are dropped, and the log says how many. Queue is safe for
-// concurrent use.
+// Queue is an io.Writer for whole lines. Write never waits, so a disk that hangs cannot block the code that
+// writes to the log (R17). One goroutine writes the lines to the underlying writer. If the queue is full, new
+// lines are dropped, and the number of dropped lines is logged. Queue is safe for concurrent use.
 type Queue struct {
 	to      io.Writer
 	items   chan queued

@@ -43,8 +43,8 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 // Print reaches the end.
 type position struct{ f *os.File }
 
-// advance copies the rest of the open file to w. If path names another file now, advance continues
-// with that file.
+// advance copies the rest of the open file to w. If the log has been rotated, advance continues with the new
+// file at path.
 func (p *position) advance(path string, w io.Writer) error {
 	next, err := os.Open(path)
 	if err != nil {

@@ -30,8 +30,8 @@ func addEnvironmentD(env []string, dirs ...string) []string {
 	return env
 }
 
-// addAssignments appends the K=V lines of one file. A value can have quotes around it, and can use
-// $K, ${K}, ${K:-default} and ${K:+alternative}.
+// addAssignments appends the KEY=VALUE lines of one file to env. Values may be quoted, and may contain $KEY,
+// ${KEY}, ${KEY:-default} and ${KEY:+alternative}.
 func addAssignments(env []string, text string) []string {
 	room := maxEnv
 	for text != "" {

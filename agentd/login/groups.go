@@ -15,9 +15,9 @@ import (
 // groups even after the account has left them. Groups is safe for concurrent use.
 type Groups struct {
 	Account string
-	// Inherited means that this process got its groups from a long-running service manager, so they may be
-	// outdated from the start. Otherwise, a difference at startup is assumed to be intentional, as with
-	// SupplementaryGroups= or in a container.
+	// Inherited is true if this process got its groups from a long-running service manager, whose own groups
+	// may be outdated. If it is false, any difference between the process's and the account's groups at startup
+	// is assumed to be intentional (SupplementaryGroups=, or a container).
 	Inherited bool
 	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
@@ -31,7 +31,7 @@ type Groups struct {
 // GroupChange lists the IDs of the groups that the account has lost and gained.
 type GroupChange struct{ Lost, Gained []int }
 
-// groupFileTime returns a number that changes when an account's groups change in the local files.
+// groupFileTime combines the modification times of /etc/group and /etc/passwd, to detect changes to either.
 func groupFileTime() (sum int64) {
 	for _, file := range []string{"/etc/group", "/etc/passwd"} { // /etc/passwd holds the primary group
 		if st, err := os.Stat(file); err == nil {

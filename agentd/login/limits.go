@@ -19,15 +19,15 @@ const (
 	askTimeout = 3 * time.Second
 )
 
-// Inherited returns the limits that a child of this process gets.
+// Inherited returns the resource limits that a child of this process inherits.
 func Inherited(ctx context.Context) (all []wire.Limit) {
 	for resource := range resources {
 		var l syscall.Rlimit
 		if syscall.Getrlimit(resource, &l) != nil {
 			continue
 		}
-		// The Go runtime raises this limit for itself and restores the original in child processes, so ask a
-		// child.
+		// The Go runtime raises RLIMIT_NOFILE for itself but restores the original value in child processes.
+		// Run a child process to read that value.
 		if resource == syscall.RLIMIT_NOFILE {
 			if n, err := strconv.ParseUint(output(ctx, "/bin/sh", "-c", "ulimit -Sn"), 10, 64); err == nil {
 				l.Cur = n
@@ -57,8 +57,8 @@ type Limits struct {
 	own  []wire.Limit
 }
 
-// Changes returns the limits that a child must set to match the context's login. A process cannot
-// raise a hard limit, so no result exceeds the hard limit of this process.
+// Changes returns the resource limits that a child process must set to match the login stored in ctx. They are
+// capped at this process's hard limits, which the child cannot raise.
 func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
 	l := of(ctx)
 	if l == nil {

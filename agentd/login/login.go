@@ -30,8 +30,8 @@ import (
 // maxEnv is the maximum total size of a login's environment variables, in bytes.
 const maxEnv = 128 << 10
 
-// ownVariables are not copied from a login. Either they describe one connection or shell, or agentd
-// sets them for each session.
+// ownVariables lists the environment variables that sessions do not inherit from the SSH login. They are
+// specific to one connection or shell, or agentd sets them itself.
 var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
@@ -77,7 +77,7 @@ func Check(l *wire.SSHLogin) error {
 	return nil
 }
 
-// Keep stores the login in the data directory, for orders to use.
+// Keep saves the login's variables, umask and limits in the data directory. Orders run with these settings.
 func Keep(data string, l *wire.SSHLogin) error {
 	if err := Check(l); err != nil {
 		return err
@@ -89,7 +89,7 @@ func Keep(data string, l *wire.SSHLogin) error {
 	return durable.WriteFile(filepath.Join(data, place.LoginFile), append(b, '\n'), 0o600)
 }
 
-// Kept returns the login that Keep has stored, or nil if there is none.
+// Kept returns the login settings saved by Keep, or nil if none were saved.
 func Kept(data string) (*wire.SSHLogin, error) {
 	b, err := durable.ReadPrivate(filepath.Join(data, place.LoginFile), 8*maxEnv)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -117,7 +117,7 @@ func of(ctx context.Context) *wire.SSHLogin {
 	return l
 }
 
-// Umask returns the umask of the context's login. Without a login, it returns the service's umask.
+// Umask returns the umask of the login stored in ctx, or `service` if ctx has no login.
 func Umask(ctx context.Context, service int) int {
 	if l := of(ctx); l != nil {
 		return l.Umask

@@ -21,8 +21,8 @@ type Opener interface {
 	Open(sealed []byte) (text, signature []byte, err error)
 }
 
-// Admit decrypts and verifies an order. `id` is the ID under which the plane sent it. Its errors are NotStarted
-// errors.
+// Admit decrypts and verifies an order. `id` is the order's ID according to the plane. All errors have type
+// *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
 	text, signature, err := g.Key.Open(sealed)
 	if err != nil {
@@ -43,8 +43,8 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
 	return o, nil
 }
 
-// SignedBy returns a function for Gate.Signature that accepts only signatures by the keys that signers()
-// returns. It calls signers() again for each order, so that a removed key is no longer accepted.
+// SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the
+// trusted keys, so removing a key takes effect at once.
 func SignedBy(signers func() (artifact.Signers, error)) func(text, signature []byte) error {
 	return func(text, signature []byte) error {
 		keys, err := signers()

@@ -14,8 +14,8 @@ import (
 type busy struct {
 	orders int
 	have   []string        // the IDs of these orders, for wire.OrderClaim.Have
-	lanes  map[string]bool // the lanes of these orders (see wire.OrderSubmission)
-	alone  bool            // one of these orders must run alone
+	lanes  map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
+	alone  bool            // one of these orders allows no other work to run alongside it
 	// `unreported` is true if an order failed to start and the plane has not been told yet.
 	unreported bool
 }
@@ -66,11 +66,11 @@ func (r *Runner) mayClaim() bool {
 func (r *Runner) claim(ctx context.Context, p Plane) error {
 	b := r.busy()
 	if b.unreported {
-		// An order has failed to start, and the plane has not been told yet. If the machine claimed now, the plane
-		// would hand that order out again and then ignore the failure report as outdated.
+		// Report the order that failed to start before claiming another. Otherwise the plane would hand out the
+		// same order again and then ignore the failure report as outdated.
 		return nil
 	}
-	r.announced.Store(false) // reset it before the request, so that an announcement during the request is not lost
+	r.announced.Store(false) // clear the flag first, because a check may set it again during the request
 	r.Journal.Forget(r.Now())
 	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.lanes)), Idle: b.orders == 0 && r.Sessions.Idle()})
 	if rejected(err) { // this version of the plane does not support orders
@@ -79,9 +79,9 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	if err != nil {
 		return err
 	}
-	// If the plane sent an order, ask again later even without an announcement: the plane may ignore the
-	// report about this order and offer the order again. If the plane sent none, wait for an announcement,
-	// so that idle machines send no claims.
+	// Schedule another claim only if the plane sent an order, because it may ignore our report and offer that
+	// order again. Otherwise wait until a check says that orders are waiting, so that idle machines do not
+	// poll.
 	next := time.Duration(never)
 	if wire.IsOrderID(offer.ID) {
 		next = within(offer.NextS, minAskAfter, maxAskAfter)
@@ -129,8 +129,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	return true
 }
 
-// reportAgain makes the runner repeat its report about an order that is already in the journal. If the
-// plane offers such an order, it has missed the last report.
+// reportAgain resends the status of an order that is already in the journal. The plane offers such an order
+// again only if it missed the previous report.
 func (r *Runner) reportAgain(n Name) {
 	r.Journal.Confirm(n, false)
 	r.mu.Lock()
@@ -151,8 +151,7 @@ func (r *Runner) refuse(id string, claim int64, err error) bool {
 	return why.State != wire.OrderWaiting
 }
 
-// start creates the session of an order. It writes the session's ID to the journal before the session
-// exists.
+// start runs an order in a new session. It writes the session ID to the journal before creating the session.
 func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {

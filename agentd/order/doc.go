@@ -35,12 +35,12 @@
 //
 // If there are many orders, the journal remembers each one only until a day after it has expired.
 //
-// If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early must
-// not run again. The journal therefore has a floor: the latest retention deadline among the orders that it
-// has forgotten. It refuses every order that expires before the floor. If the floor were in the future, the
-// journal would also refuse new orders. The machine therefore claims and forgets orders only while its
-// clock agrees with the plane's clock. A plane that lies about the time can only delay and drop orders,
-// which it can do anyway.
+// If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early must not
+// run again. The journal therefore stores a cutoff time, `floor`: the latest retention deadline of any
+// forgotten order. It refuses every order that expires before the floor. If the floor were in the future, the
+// journal would also refuse new orders. The machine therefore claims and forgets orders only while its clock
+// agrees with the plane's clock. A plane that lies about the time can only delay and drop orders, which it can
+// do anyway.
 //
 // # A lost journal
 //

@@ -15,11 +15,11 @@ import (
 
 const (
 	journalSchema = "fleet.order-journal/v1"
-	// rememberAfter is a safety margin: the journal keeps each order for this much longer. The package
+	// rememberAfter is how long the journal keeps an order after its latest possible expiry. The package
 	// comment explains why.
 	rememberAfter = 24 * time.Hour
-	// If the journal has more than manyOrders orders, it remembers each one only until its expiry time plus
-	// rememberAfter. If it has maxOrders orders, it accepts no more.
+	// Once the journal holds more than `manyOrders` entries, it drops each order sooner: one day after that
+	// order expires. At `maxOrders` entries, it accepts no new orders.
 	manyOrders = 4096
 	maxOrders  = 16384
 )
@@ -28,7 +28,7 @@ const (
 // old content or the complete new content.
 type File interface {
 	Read() ([]byte, error)     // the error wraps fs.ErrNotExist if there is no file
-	Create(data []byte) error  // the error wraps fs.ErrExist if there is a file
+	Create(data []byte) error  // the error wraps fs.ErrExist if the file already exists
 	Replace(data []byte) error // returns after the new content is durable
 }
 
@@ -45,8 +45,8 @@ type Journal struct {
 	unsaved bool // the file may lack the latest changes
 }
 
-// Name identifies an order. A machine that was deleted and admitted again has a new machine ID, and
-// its new orders can have the same IDs as its old ones.
+// Name identifies an order in the journal. It includes the machine ID, because order IDs can repeat after a
+// machine is deleted and admitted again under a new ID.
 type Name struct{ Machine, ID string }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -246,7 +246,7 @@ func (j *Journal) Start(o *wire.Order, lane, session string, now time.Time) erro
 	return nil
 }
 
-// Abandon removes an order whose session was certainly not created.
+// Abandon removes an order from the journal. Call it only if the order's session is known not to exist.
 func (j *Journal) Abandon(n Name) error {
 	return j.change(func() { delete(j.orders, n) })
 }
@@ -279,7 +279,8 @@ func (j *Journal) change(f func()) error {
 	return j.save()
 }
 
-// Forget removes old orders. The clock must be right: see the package comment.
+// Forget removes old orders from the journal. Call it only while the clock is known to be correct; the package
+// comment explains why.
 func (j *Journal) Forget(now time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -25,8 +25,8 @@ const (
 	// lostAfter is how long a newly started agentd waits before it treats a missing session as lost. If the
 	// previous agentd crashed while creating the session, the session may still appear.
 	lostAfter = 15 * time.Second
-	// The plane tells the machine when to ask for orders again, and the machine clamps that delay to this range.
-	// maxAskAfter is also the longest time between two renewals of a claim.
+	// minAskAfter and maxAskAfter bound the polling delay that the plane can request for orders. maxAskAfter
+	// also caps the time between renewals of a running order's claim.
 	minAskAfter = time.Minute
 	maxAskAfter = time.Hour
 	never       = math.MaxInt64
@@ -86,8 +86,8 @@ type Runner struct {
 	began  time.Time
 	spawn  func(func()) // runs a function in the background
 
-	// The Checked method sets these two fields. They are not guarded by mu, because mu is held during writes to
-	// the journal, and Checked must not wait for the disk.
+	// The next two fields are atomic because the Checked method sets them and must not block. It cannot take
+	// mu, which is held while the journal is written to disk.
 	reached   atomic.Bool // the plane has accepted a check since the last failed request
 	announced atomic.Bool // the plane may have an order for this machine
 
@@ -135,7 +135,7 @@ func (r *Runner) Checked(announced bool) {
 	r.poke()
 }
 
-// Pause makes the runner send nothing until the next call of Checked.
+// Pause suspends the runner's requests until the plane accepts another check (see Runner.Checked).
 func (r *Runner) Pause() { r.reached.Store(false) }
 
 func (r *Runner) poke() {
@@ -163,7 +163,7 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// step does everything that is due. It reports whether any order is running.
+// step runs one iteration of the runner's loop. It reports whether any order is still running.
 func (r *Runner) step(ctx context.Context) (running bool) {
 	running = r.look()
 	if !r.due() {
@@ -208,8 +208,8 @@ func (r *Runner) warn(what string, err error) {
 
 var errTooMany = fmt.Errorf("the plane sent %d orders in a row that could not be started", maxClaims)
 
-// exchange reports what has changed, and claims orders until no more can start. Reports come first, because the
-// plane hands out an order again unless it has heard what happened to that order.
+// exchange sends pending status reports, and then claims orders until no more can start. The reports go first,
+// because the plane would otherwise hand out the unreported orders again.
 func (r *Runner) exchange(ctx context.Context, p Plane) error {
 	for range maxClaims {
 		if err := r.report(ctx, p); err != nil {
@@ -287,8 +287,8 @@ func (r *Runner) due() bool {
 	return false
 }
 
-// own is like orders, but returns only orders for the current machine ID. If the machine was deleted and
-// admitted again, the journal also has orders for its former ID, and the plane does not know those.
+// `own` filters the result of r.orders() to the current machine ID. If the machine was deleted and admitted
+// again, the journal also has orders for its former ID, which the plane no longer knows.
 func (r *Runner) own() map[Name]Entry {
 	all, machine := r.orders(), r.Gate.Machine()
 	maps.DeleteFunc(all, func(n Name, _ Entry) bool { return n.Machine != machine })
@@ -301,7 +301,7 @@ func (r *Runner) mustRenew(n Name) bool {
 	return !time.Now().Before(r.renewAt[n])
 }
 
-// report tells the plane what has changed.
+// report sends the pending order status reports to the plane.
 func (r *Runner) report(ctx context.Context, p Plane) error {
 	r.mu.Lock()
 	answers := r.answers

@@ -28,7 +28,7 @@ func (e *ClockError) Error() string {
 		e.NotAfter.UTC().Format(time.RFC3339), words(e.Off))
 }
 
-// words formats a duration in years, in days, or in hours, minutes and seconds.
+// `words` formats a duration for people to read, using years or days if it is long.
 func words(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -40,9 +40,9 @@ func words(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// clockError returns an error if the clock is the only reason why a verification failed: the certificate is for
-// the plane's host name and its chain leads to the plane's roots, but it is not valid now. Otherwise, as with a
-// captive portal's expired certificate, clockError returns nil.
+// clockError returns a ClockError if the plane's certificate failed verification only because `now` is outside
+// its validity period. It returns nil if the host name or the chain is wrong too, as with a captive portal's
+// expired certificate.
 func (c *Client) clockError(err error, now time.Time) *ClockError {
 	var failed *tls.CertificateVerificationError
 	if !errors.As(err, &failed) || len(failed.UnverifiedCertificates) == 0 {

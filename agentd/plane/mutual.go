@@ -13,7 +13,7 @@ import (
 // relies on this to learn which key the plane accepts (R27). Closing the idle connections of a shared pool is
 // not enough, because a busy connection returns to the pool later, with the old certificate.
 type mutualTransport struct {
-	template *http.Transport // only cloned; it opens no connections
+	template *http.Transport // cloned for each certificate; never used directly
 	source   func() *tls.Certificate
 
 	mu   sync.Mutex

@@ -32,7 +32,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Deadlines of one request.
+// Timeouts and limits for a single request.
 const (
 	connectTimeout = 10 * time.Second
 	writeTimeout   = 10 * time.Second
@@ -99,7 +99,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	}, p.RootsPEM), nil
 }
 
-// Over returns a client that uses the transport tr instead of HTTPS with p's roots.
+// Over is like New, but sends its requests through the given transport.
 func Over(tr http.RoundTripper, p credential.Plane, gate *wire.CredentialGate) *Client {
 	c := &Client{base: strings.TrimRight(p.URL, "/"), http: &http.Client{
 		Transport:     tr,
@@ -173,8 +173,8 @@ func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wir
 	return &answer, nil
 }
 
-// checkAnswer returns an error if the answer is for another machine. If an interval or a.Mark is malformed, it
-// just clears that field, because the machine can work without it.
+// checkAnswer validates the plane's response to a check. It returns an error if the response is for another
+// machine. A malformed interval or `Mark` field is merely cleared, because the machine can work without it.
 func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
 		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
@@ -209,8 +209,8 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 	return nil
 }
 
-// Material fetches one version of a material. If the plane distributes another version now, m is
-// nil and `want` is that version.
+// Material fetches one version of the gate token or of a signed statement. If the plane currently distributes
+// another version, m is nil and `want` is that version.
 func (c *Client) Material(ctx context.Context, cred credential.Credential, kind string, version int64) (m *wire.Material, want int64, err error) {
 	m = &wire.Material{}
 	err = c.do(ctx, http.MethodGet, wire.PathMaterial+"/"+kind+"/"+strconv.FormatInt(version, 10), cred, "", nil, m)

@@ -34,10 +34,11 @@ const (
 	// Every is the time between two runs of the probes.
 	Every = 5 * time.Minute
 	// firstRetry is the delay before the next run once a probe has found a blocker. The delay doubles after
-	// each run until it reaches Every.
+	// each run until it reaches the normal interval, `Every`.
 	firstRetry = 15 * time.Second
-	// numbersFor is how long scheduled probe runs ignore findings in which only a number, such as the free bytes,
-	// has changed. Otherwise, an idle machine with a warning would send a different check body after every run.
+	// numbersFor limits how often a blocker is updated when only a number in its text, such as the free bytes,
+	// has changed. The limit applies to scheduled probe runs. Without it, an idle machine with a warning would
+	// send a different check body after every run.
 	numbersFor = 30 * time.Minute
 	deadline   = time.Minute
 	maxOutput  = 1 << 20
@@ -50,7 +51,7 @@ type Keeper struct {
 	Env     []string
 	// Own returns the blockers that agentd itself detects. It may access the disk.
 	Own func() []wire.Blocker
-	// Facts is called before each run of the probes, and writes the file that they read.
+	// Facts writes the probes' input file. It is called before each probe run.
 	Facts func()
 	// Changed is called when a blocker appears, disappears or changes its severity.
 	Changed func()
@@ -102,7 +103,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait + rand.N(wait/10)): // the random part keeps many machines from probing at the same time
+		case <-time.After(wait + rand.N(wait/10)): // add jitter, so that machines do not all probe at once
 			continue
 		case <-k.soon:
 		case done = <-k.ask:
@@ -201,8 +202,8 @@ func (k *Keeper) Recheck() {
 	k.settle()
 }
 
-// takeOwn calls Own and stores the result while holding a lock, so that an older
-// result never replaces a newer one.
+// takeOwn refreshes the blockers that agentd itself detects. It holds a lock while calling k.Own, so that an
+// older result never replaces a newer one.
 func (k *Keeper) takeOwn() {
 	k.looking.Lock()
 	defer k.looking.Unlock()
@@ -217,8 +218,8 @@ func (k *Keeper) takeOwn() {
 	}
 }
 
-// settle combines all blockers, and calls Changed if they changed. A blocker that was already present keeps its
-// Since time.
+// settle merges agentd's own blockers with those from the probes, and calls k.Changed if the result differs
+// from before. Existing blockers keep their `Since` timestamps.
 func (k *Keeper) settle() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
@@ -255,11 +256,10 @@ func (k *Keeper) settle() {
 	}
 }
 
-// Snapshot returns the readiness for a check. After the first run of the probes, r contains all
-// blockers, and `own` is nil. Before that, r contains only the blockers that agentd itself detects,
-// or is nil if there are none. `own` then contains the codes of all blockers that agentd has
-// detected since its start, and the plane updates only the blockers with these codes. See
-// wire.CheckBody.
+// Snapshot returns the blockers to report in a check. Once the probes have run, r is complete and `own` is nil.
+// Until then the report is partial: r has only the blockers that agentd itself detects (nil if there are none),
+// and `own` lists every blocker code that agentd has raised since it started. The plane then updates only the
+// listed codes. See wire.CheckBody.
 func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -31,8 +31,8 @@ const (
 	// maxWaiting limits how many accepted connections can wait for the client on one listener. The kernel queues
 	// the rest.
 	maxWaiting = 64
-	// takeTimeout is how long an incoming connection waits for the client to take it, and also how long Take
-	// waits for a connection.
+	// takeTimeout is how long an incoming connection waits for the client to accept it. Set.Take waits equally
+	// long for a connection to arrive.
 	takeTimeout = 30 * time.Second
 	// maxSocketPath is the longest path of a UNIX socket that all systems accept, in bytes.
 	maxSocketPath = 103
@@ -104,7 +104,7 @@ func listen(address string) (net.Listener, error) {
 			return nil, syscall.EADDRINUSE
 		}
 	}
-	return socket.ListenPrivate(address) // the directory can be public, so Serve also checks each peer
+	return socket.ListenPrivate(address) // other accounts may have access to the directory, so Serve also checks each peer's UID
 }
 
 func refusal(address string, err error) error {
@@ -120,8 +120,8 @@ func refusal(address string, err error) error {
 // Address returns the listener's socket path, or its host and actual port.
 func (l *Listener) Address() string { return l.socket.Addr().String() }
 
-// Serve speaks wire.UpgradeReverse with the client. It returns when the context ends, the client has gone
-// or the listener is replaced.
+// Serve notifies the client of incoming connections, using the wire.UpgradeReverse protocol. It returns when
+// the context ends, the client disconnects or the listener is replaced.
 func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

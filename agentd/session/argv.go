@@ -13,7 +13,7 @@ const (
 	maxListedArgv = 3 << 20 // for a list, because a client reads at most 4 MiB
 )
 
-// shortenList truncates long commands further if they could otherwise exceed maxListedArgv in total.
+// shortenList truncates the sessions' command lines so that together they fit in maxListedArgv bytes.
 func shortenList(list []wire.Session) {
 	if len(list)*maxShownArgv <= maxListedArgv {
 		return

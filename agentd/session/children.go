@@ -10,11 +10,9 @@ import (
 	"syscall"
 )
 
-// children holds the PIDs of the session hosts that this process must reap after they exit.
-// Otherwise they would remain as zombies. When agentd restarts in place, the new program has the
-// same PID as the old one, so the session hosts are still its children. The old program therefore
-// passes their PIDs to the new one (Children, Adopt). A PID in the set cannot belong to another
-// process, because the system does not reuse a PID before its process is reaped.
+// children holds the PIDs of the session hosts that this process must reap. They remain its children when
+// agentd re-executes itself, so Manager.Children and Manager.Adopt carry the set across a restart. The PIDs
+// cannot go stale, because the kernel does not reuse a PID until the process is reaped.
 type children struct {
 	mu   sync.Mutex
 	pids map[int]struct{}
@@ -81,5 +79,6 @@ func (m *Manager) Children() []int {
 	return slices.Sorted(maps.Keys(m.children.pids))
 }
 
-// Adopt adds the PIDs that Children returned before a restart in place.
+// Adopt registers child processes to reap. Pass it the PIDs that Manager.Children returned before agentd
+// restarted.
 func (m *Manager) Adopt(pids []int) { m.children.add(pids...) }

@@ -17,8 +17,8 @@ import (
 )
 
 // dial connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
-// asks the host to create the socket again. If the session host is about to exit, dial waits, so that the
-// caller finds it either alive or gone.
+// asks the host to create the socket again. If the session host is about to exit, dial waits until it has
+// exited.
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -33,7 +33,7 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 		if absent && !asked {
 			asked = true
 			if pid, err := shim.PID(dir); err == nil && pid > 1 && shim.StateOf(dir) == shim.Alive {
-				syscall.Kill(pid, syscall.SIGHUP) // SIGHUP asks the session host to create the socket again; its lock is held, so its PID is valid
+				syscall.Kill(pid, syscall.SIGHUP) // ask the session host to recreate its socket; the PID is valid while the lock is held
 			}
 		}
 		select {
@@ -143,8 +143,8 @@ type HostConn struct {
 // can therefore try again without creating a second client. After success, the caller only has to close its
 // copy of the connection.
 //
-// HandOver returns false without an error if the session host is too old, or if the
-// connection cannot be passed on. The caller must then relay the client's bytes.
+// HandOver returns false without an error if the session host runs an older version without handover support,
+// or if the connection cannot be passed on. The caller must then relay the client's bytes.
 func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	to, unix := s.Conn.(*net.UnixConn)
 	from, socket := client.(syscall.Conn)

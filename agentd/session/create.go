@@ -156,8 +156,8 @@ func (m *Manager) removeFailed(dir string) bool {
 	return true
 }
 
-// exists reports whether the session already exists. This is the case if the client did not receive the
-// response and repeats its request. If the session is still starting, the call waits for it.
+// `exists` reports whether a session with this ID was already created, as happens when a client retries a
+// request. If the session is still starting, the call waits for it.
 func (m *Manager) exists(ctx context.Context, id string) (bool, error) {
 	if !wire.IsSessionID(id) {
 		return false, &RequestError{"malformed session ID"}
@@ -169,8 +169,8 @@ func (m *Manager) exists(ctx context.Context, id string) (bool, error) {
 	return err == nil, nil
 }
 
-// waitStarted waits while the session is starting. During that time, the session looks like one
-// whose session host is gone.
+// waitStarted blocks while the session is starting. Without this wait, callers would mistake a session host
+// that has not started yet for one that has exited.
 func (m *Manager) waitStarted(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

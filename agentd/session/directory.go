@@ -18,17 +18,17 @@ import (
 // in the data directory, it is created in the "reserve", a subdirectory of the runtime directory. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
-	reserveLimit = 4 << 20  // the maximum output that one session keeps in the reserve, in bytes
-	reserveBytes = 16 << 20 // the maximum total size of the ended sessions in the reserve
+	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the runtime directory
+	reserveBytes = 16 << 20 // total size limit for the ended sessions in the runtime directory
 
-	// A session needs this many free bytes and inodes to start and to record its end.
+	// A session needs this many free bytes and inodes to start and to record its exit status.
 	neededBytes  = 256 << 10
 	neededInodes = 16
 )
 
 func (m *Manager) reserveDir() string { return filepath.Join(m.Run, "reserve") }
 
-// usesReserve reports whether the reserve may contain sessions.
+// usesReserve reports whether there may be sessions in reserveDir, the fallback for a full or read-only disk.
 func (m *Manager) usesReserve() bool {
 	m.findReserve.Do(func() {
 		if installation.CheckPrivate(m.reserveDir()) == nil { // under /tmp, another account could have created it
@@ -49,7 +49,7 @@ func (m *Manager) dirOf(id string) string {
 	return filepath.Join(m.Dir, id)
 }
 
-// inReserve reports whether a session's directory is in the reserve.
+// inReserve reports whether a session is stored in reserveDir, the fallback for a full or read-only disk.
 func (m *Manager) inReserve(dir string) bool { return filepath.Dir(dir) == m.reserveDir() }
 
 // ids lists all sessions.
@@ -72,7 +72,7 @@ func (m *Manager) ids() (ids []string, _ error) {
 	return ids, nil
 }
 
-// makeDir creates the directory of a session, with its record.
+// makeDir creates a session's directory and writes the session record into it.
 func (m *Manager) makeDir(id string, record []byte) (string, error) {
 	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
 		m.Sweep(time.Now())

@@ -13,10 +13,9 @@ import (
 	"fleet.example/fleet/agentd/shim"
 )
 
-// sessionHost is an agentd-shim process to which this agentd can give one session after another.
-// agentd writes the configuration of each session to one pipe (in), and reads the answers from
-// another one (ready). When the first pipe is closed, the process finishes its session and exits.
-// Idle session hosts therefore never outlive agentd.
+// sessionHost is a reusable agentd-shim process that runs one session at a time. agentd writes each session's
+// configuration to the `in` pipe and reads replies from the `ready` pipe. When `in` is closed, the process
+// finishes its session and exits, so idle session hosts never outlive agentd.
 type sessionHost struct {
 	in, ready *os.File
 }
@@ -58,8 +57,8 @@ func (h *sessionHost) configure(config []byte, deadline time.Time) error {
 	return nil
 }
 
-// waitIdle waits until the session host has finished its session. It returns false if the session
-// host accepts no further session.
+// waitIdle waits until the session host has finished its session. It returns false if the session host cannot
+// be reused.
 func (h *sessionHost) waitIdle() bool {
 	h.ready.SetReadDeadline(time.Time{})
 	said := make([]byte, 1)
@@ -71,15 +70,15 @@ func (h *sessionHost) close() error { return errors.Join(h.in.Close(), h.ready.C
 
 // Commands often come in bursts, and a short command spends most of its time on process startup. After a
 // session has ended, agentd therefore keeps its session host for the next session. It keeps at most maxSpares
-// idle session hosts. These exit when spareFor has passed since a session last started or ended. If no session
+// idle session hosts. They exit once no session has started or ended for the duration `spareFor`. If no session
 // host is idle, Prepare starts one in advance.
 const (
 	spareFor  = time.Minute
 	maxSpares = 4
 )
 
-// spares holds the session hosts that agentd is connected to. Those in `free` are idle. Those in
-// `busy` have a session, and for each of them a goroutine waits until that session has ended.
+// spares is the pool of reusable session hosts. Those in `free` are idle. Each one in `busy` is running a
+// session, and a goroutine waits for that session to end.
 type spares struct {
 	mu       sync.Mutex
 	free     []*sessionHost
@@ -90,7 +89,7 @@ type spares struct {
 	wg       sync.WaitGroup
 }
 
-// take returns the idle session host that was used last, or nil if none is idle.
+// take removes and returns the most recently used idle session host, or nil if none is idle.
 func (s *spares) take() *sessionHost {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,8 +22,7 @@ type exited struct {
 	written time.Time // the modification time of the exit file
 }
 
-// List describes all sessions, the newest first. Most sessions have ended, so List keeps their
-// descriptions for the next call.
+// List returns all sessions, newest first. It caches the entries for ended sessions, which no longer change.
 func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	ids, err := m.ids()
 	if err != nil {

@@ -45,7 +45,7 @@ const (
 	maxLimit     = 4 << 30
 	maxRunning   = 256
 
-	// Limits for ended sessions: number, age, and total size in bytes.
+	// Retention limits for ended sessions: count, age, and total size in bytes.
 	keepEnded = 100
 	keepAge   = 7 * 24 * time.Hour
 	keepBytes = 512 << 20
@@ -72,8 +72,8 @@ type Manager struct {
 	shimSeen   shimCheck
 	spares     spares
 	maybeAlive map[string]struct{} // the IDs of the sessions that may still be running
-	foundOpen  bool                // maybeAlive includes the sessions that existed before this process started
-	alone      *alone              // the session that must run alone, or nil
+	foundOpen  bool                // true once maybeAlive includes the sessions from before agentd started
+	alone      *alone              // the session of an order that excludes all other sessions, or nil
 	children   children
 	limits     login.Limits
 	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
@@ -174,9 +174,8 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 // Running returns the number of sessions whose session host is or may be alive.
 func (m *Manager) Running() int { return m.countRunning(nil) }
 
-// countRunning is like Running, but does not count the sessions whose IDs are in `starting`. A
-// session host that is gone never comes back. Its session is therefore left out of all later
-// counts, so that old sessions do not slow down new ones.
+// countRunning is like the Running method, but skips the IDs in `starting`. Once a session host has exited, its
+// session is not examined again, so old sessions do not slow down the count.
 func (m *Manager) countRunning(starting map[string]bool) int {
 	m.mu.Lock()
 	m.findOpen()
@@ -199,8 +198,8 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	return n
 }
 
-// findOpen finds the sessions that existed before this process started. If it cannot list them, the
-// next call tries again. The caller holds the mutex.
+// findOpen adds the sessions from before agentd started to m.maybeAlive. If listing them fails, the next call
+// tries again. The caller holds the mutex.
 func (m *Manager) findOpen() {
 	if m.maybeAlive == nil {
 		m.maybeAlive = map[string]struct{}{}
@@ -216,7 +215,7 @@ func (m *Manager) findOpen() {
 	}
 }
 
-// closedChan returns a channel that Close closes.
+// closedChan returns a channel that is closed when the Manager shuts down.
 func (m *Manager) closedChan() chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -226,8 +225,8 @@ func (m *Manager) closedChan() chan struct{} {
 	return m.closed
 }
 
-// Close disconnects from the session hosts, which finish their sessions, and waits for background
-// work. The caller must not start a session after Close.
+// Close disconnects from the session hosts and waits for the Manager's goroutines. Running sessions continue.
+// The caller must not start a session after Close.
 func (m *Manager) Close() {
 	close(m.closedChan())
 	m.spares.close()

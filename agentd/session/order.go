@@ -22,8 +22,8 @@ type Order struct {
 	Begin func() error
 }
 
-// AloneError means that a session cannot start now, because an order must run alone. Either the new session
-// belongs to that order, or that order is already running.
+// AloneError means that a session cannot start because an order needs exclusive use of the machine. Either such
+// an order is already running, or it is trying to start while other sessions run.
 type AloneError struct {
 	Order string // the order that must run alone
 }
@@ -32,7 +32,7 @@ func (e *AloneError) Error() string {
 	return fmt.Sprintf("cannot start now: order %s must run alone on this machine", e.Order)
 }
 
-// alone identifies a session that must run alone, and its order.
+// `alone` identifies an order that needs exclusive use of the machine, and that order's session.
 type alone struct{ session, order string }
 
 // CreateForOrder is like Create, but starts the session of an order. If the order must run alone and other

@@ -18,10 +18,9 @@ const (
 	maxArgBytes = 1 << 20
 )
 
-// configure validates a request and converts it to a configuration for the session host. The
-// configuration still lacks what Create adds: ID, directory, socket and token. configure
-// does not access the disk. If a program or directory is missing, the start fails, and the
-// exit record says so.
+// configure validates a request and converts it to a configuration for the session host. Create fills in the
+// ID, directory, socket and token later. configure does not access the disk, so a missing program or directory
+// is reported only when the command fails to start.
 func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim.Config, string, error) {
 	bad := func(format string, args ...any) (*shim.Config, string, error) {
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 )
 
-// Ended sessions may use at most 1/keepShare of the disk space that would be free if they were all deleted.
+// keepShare limits the disk use of ended sessions to 1/keepShare of (free space + their own size).
 const keepShare = 4
 
 // Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met. The
@@ -40,9 +40,9 @@ func sizeLimit(taken, free, most int64) int64 {
 	return min(most, (free+taken)/keepShare)
 }
 
-// A client may still reconnect to a session that has just ended. Such "fresh" sessions are therefore kept
-// until clients have given up reconnecting, even if many other sessions end in the meantime. They have
-// their own, higher limits.
+// A client may still reconnect to a session that has just ended. Such "fresh" sessions are therefore kept until
+// clients have given up reconnecting, even if many other sessions end in the meantime. Separate, higher
+// retention limits apply to these sessions.
 const (
 	freshAge   = 5 * time.Minute
 	keepFresh  = 10 * keepEnded
@@ -103,7 +103,8 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	}
 }
 
-// sweepFailed removes the directories of failed starts that a crashed agentd left behind.
+// sweepFailed deletes leftover directories of sessions that failed to start. They remain if agentd crashes
+// during cleanup.
 func (m *Manager) sweepFailed(parent string) {
 	left, err := filepath.Glob(filepath.Join(parent, "s_*"+failedSuffix))
 	if err != nil {

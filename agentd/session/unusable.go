@@ -15,8 +15,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// shimCheck holds the digest of the program agentd-shim, as it was when agentd first read
-// it.
+// shimCheck remembers the original digest of the agentd-shim executable, to detect later changes to the file.
 type shimCheck struct {
 	mu    sync.Mutex
 	known bool

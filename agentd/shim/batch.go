@@ -14,12 +14,12 @@ import (
 // slotSize is the size of one batch slot: a frame header plus a full record of output.
 const slotSize = frame.DataRoom + spool.MaxRecord
 
-// batch is a buffer for output that is read with one system call. It consists of slots, one directly
-// after the other. Each slot begins with frame.DataRoom free bytes for a header, and only the last
-// slot in use can be partly full. The frames of a batch can therefore be sent in one write.
+// batch is a buffer that receives command output in one read and is sent to a client in one write. It is
+// divided into adjacent slots, one per frame. Each slot reserves frame.DataRoom bytes for the frame header.
+// Only the last used slot can be partly full, so there are no gaps between the frames.
 type batch struct {
 	buf  []byte
-	data [][]byte // the part of each slot that follows the room for the header
+	data [][]byte // the payload area of each slot
 }
 
 func newBatch(slots int) *batch {
@@ -30,8 +30,8 @@ func newBatch(slots int) *batch {
 	return b
 }
 
-// read reads output from f. If no output is available, it waits, unless `now` is true, in which case it
-// fails at once. It returns the slots in use, which are valid until the next call.
+// read fills the batch from f and returns the used slots, which are valid until the next call. If no output is
+// available, it normally blocks; if `now` is true, it returns an error instead.
 func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	raw, err := f.SyscallConn()
 	if err != nil {

@@ -20,14 +20,14 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// After the command has ended, processes that it started can still hold its output open. The session host reads
-// their output until nothing has arrived for idleAfterExit, or until maxAfterExit has passed.
+// Background processes can keep the command's output open after the command exits. The session host stops
+// reading after `idleAfterExit` without output, or after `maxAfterExit` in total.
 const (
 	idleAfterExit = time.Second
 	maxAfterExit  = 10 * time.Second
 )
 
-// command is the running command and this process's ends of its pipes or terminal.
+// command holds the running child process and the session host's side of its pipes or terminal.
 type command struct {
 	cmd   *exec.Cmd
 	stdin io.WriteCloser // nil if the command reads /dev/null
@@ -61,7 +61,7 @@ func start(c *Config) (*command, error) {
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	} else if !st.IsDir() {
 		return nil, fmt.Errorf("cannot use working directory: %s is not a directory", c.Cwd)
-	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // exec would blame a permission error on the program
+	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // check access here, because exec's error would name the program instead of the directory
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
 	cmd := &exec.Cmd{Path: path, Args: c.Argv, Env: c.Env, Dir: c.Cwd}
@@ -246,7 +246,7 @@ func (c *command) signal(name string) error {
 	return err
 }
 
-// closeOutputs ends all reads of the command's output, and pending writes to its terminal.
+// closeOutputs interrupts pending reads of the command's output and pending writes to its terminal.
 func (c *command) closeOutputs() {
 	for _, f := range c.outs {
 		f.Close()

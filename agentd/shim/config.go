@@ -29,7 +29,7 @@ type Config struct {
 	Socket string      `json:"socket"` // where to listen
 	Token  string      `json:"token"`  // clients send it in the Hello frame
 	Argv   byteStrings `json:"argv"`
-	Path   string      `json:"path,omitempty"` // the program, if argv[0] does not name it
+	Path   string      `json:"path,omitempty"` // the executable, if it differs from argv[0]
 	Env    byteStrings `json:"env"`
 	Cwd    string      `json:"cwd"`
 	Umask  int         `json:"umask"`

@@ -22,8 +22,8 @@ const (
 	helloTimeout = 10 * time.Second
 )
 
-// conn is one connection to the session host. It serves either a single request from agentd or one
-// client. agentd hands the client's connection over, or relays its bytes.
+// conn is one connection to the session host. It carries either a single request from agentd or a client's
+// stream. Clients connect through agentd, which passes on their socket or relays their data.
 type conn struct {
 	s          *session
 	nc         net.Conn // replaced under session.mu when a client is handed over
@@ -128,9 +128,8 @@ func (c *conn) refuse(code string, err error) {
 
 var errTooManyClients = fmt.Errorf("too many clients on this session (limit %d)", maxClients)
 
-// attach registers c as the connection of the client a.Client, and closes the previous connection of this
-// client. The old connection may have died unnoticed, and would then hold up the output until it timed out. The
-// client receives the output starting at the offset `from`.
+// attach registers c under the name a.Client and starts its output at offset `from`. It closes any previous
+// connection with that name, which may have died unnoticed and would stall the output until it timed out.
 func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	s := c.s
 	s.mu.Lock()
@@ -256,11 +255,10 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// starter is the client that must not miss any output (R34). This is the first client that attaches. If the
-// starter disconnects, the spool keeps the output that the starter has not acknowledged until reconnectWindow
-// has passed, even if other clients have acknowledged more. If another client attaches at or after the
-// starter's offset in the meantime, that client becomes the starter. A client that will not return acknowledges
-// the largest possible offset before it disconnects.
+// starter tracks the first client to attach, which must not miss any output (R34). If it disconnects, the spool
+// keeps its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another
+// client takes over the role by attaching at or after the starter's offset. To leave for good, a client
+// acknowledges the largest possible offset before disconnecting.
 type starter struct {
 	known bool
 	name  string
@@ -273,8 +271,8 @@ func (s *starter) setClient(name string) {
 	s.known, s.name = true, name
 }
 
-// startTimer calls expired() if the client does not reconnect within reconnectWindow. If the command is
-// waiting for the client's acknowledgement, expired() lets it continue.
+// startTimer calls expired() if the client does not reconnect within reconnectWindow. The callback unblocks the
+// command if its output is stalled on this client.
 func (s *starter) startTimer(acked int64, expired func()) {
 	s.stopTimer()
 	s.acked, s.timer = acked, time.AfterFunc(reconnectWindow, expired)
@@ -328,8 +326,8 @@ func (c *conn) takeControl(b []byte) ([]byte, *frame.ErrorDetail) {
 	return b, c.failure
 }
 
-// queueControl queues a control frame. The queue is limited: a client that sends pings but
-// does not read loses the answers.
+// queueControl queues a control frame. It drops the frame if the queue is full, which happens when a client
+// sends pings but never reads.
 func (c *conn) queueControl(b []byte) {
 	c.mu.Lock()
 	if len(c.out) < 4<<10 {

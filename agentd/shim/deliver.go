@@ -17,16 +17,15 @@ import (
 // outbox.next is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
-// deliverTimeout is how long the command may be held up while clients accept one record of output. All clients
-// share this timeout. Clients that keep up therefore get all output from memory. If a client exceeds the
-// timeout, the command stops waiting for that client until lagPause has passed. Slow connections therefore
-// barely delay the command.
+// deliverTimeout is the total time that the command waits for all clients to accept one output record. This
+// short wait lets fast clients get their output straight from memory. A client that times out is not waited for
+// again until lagPause has passed, so slow connections barely delay the command.
 const (
 	deliverTimeout = 20 * time.Millisecond
 	lagPause       = time.Second
 )
 
-// writeSize is how many bytes are collected for one write.
+// writeSize is how many bytes of stored output are batched into one write to a client.
 const writeSize = 2 * frame.MaxData
 
 // outbox tracks what has been sent to one client.
@@ -62,8 +61,8 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		for at := 0; at < len(framed); at += slotSize {
 			recs = append(recs, framed[at+frame.DataRoom-spool.Room:min(at+slotSize, len(framed))])
 		}
-		// If the spool is full, Record returns after it has stored some of the records. Deliver these
-		// before the next call: that call waits until the client has acknowledged output.
+		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
+		// again, because the next call blocks until a client acknowledges output.
 		n, end, err := s.spool.Record(stream, recs...)
 		if err != nil {
 			return err
@@ -156,9 +155,8 @@ func (c *conn) send() {
 	defer c.outbox.close()
 	var buf []byte
 	for {
-		// Hold the lock until the client has all stored output. Meanwhile, deliver waits for the lock,
-		// and the command waits for deliver. If the lock were free between two writes, the command
-		// could continue to write, and a slower client would never catch up.
+		// Hold the lock until the client has caught up. This blocks deliver() and so pauses the command.
+		// Otherwise the command could keep producing output, and a slower client would never catch up.
 		c.outbox.lock <- struct{}{}
 		over := false
 		for again := true; again; {

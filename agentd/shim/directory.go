@@ -96,8 +96,8 @@ func tryLock(f *os.File, how int) error {
 	}
 }
 
-// takeLock takes the lock for the rest of the session. StateOf holds a shared lock for an
-// instant, so takeLock tries again if the lock is busy.
+// takeLock locks the session's lock file until the session ends. It retries if the lock is busy, because
+// StateOf briefly takes a shared lock.
 func takeLock(f *os.File) error {
 	for try := 0; ; try++ {
 		err := tryLock(f, unix.LOCK_EX)

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// fdConn reads a connection and keeps the file descriptor that is sent along with the bytes
-// (SCM_RIGHTS). A plain read would lose it.
+// fdConn wraps a UNIX connection and saves any file descriptor that arrives with the data (SCM_RIGHTS). A plain
+// Read would discard the descriptor.
 type fdConn struct {
 	net.Conn
 	file *os.File
@@ -36,7 +36,7 @@ func (p *fdConn) Read(b []byte) (int, error) {
 	return max(n, 0), err
 }
 
-// keepFile keeps the first descriptor and closes all others.
+// keepFile saves the first file descriptor received in a control message (oob) and closes any others.
 func (p *fdConn) keepFile(oob []byte) {
 	messages, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
-// maxWriters limits how many writers (clients that send input) a session remembers. To make room for a new one,
-// a session forgets a writer if the command has read all of its input and the writer has been disconnected for
-// at least forgetAfter. Clients stop trying to reconnect before that.
+// maxWriters limits how many writers (clients that send input) a session tracks. At the limit, the session
+// evicts a writer that has no unread input and has been disconnected for at least `forgetAfter`. By then, that
+// client has stopped trying to reconnect.
 const (
 	maxWriters  = 512
 	forgetAfter = reconnectWindow
@@ -76,12 +76,12 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 		w.conn.nc.Close()
 	}
 	w.conn = c
-	c.acknowledge(w.taken) // the previous connection may have broken before the client received this number
+	c.acknowledge(w.taken) // repeat the acknowledgement, which may have been lost with the previous connection
 	return w, w.received, nil
 }
 
-// forget removes one writer that is not needed any more, if there is one. The caller holds
-// the mutex.
+// forget evicts one long-disconnected writer that has no unread input, and reports whether it found one. The
+// caller holds the mutex.
 func (in *input) forget() bool {
 	oldest := ""
 	for name, w := range in.writers {

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// limitsArg makes agentd-shim set resource limits and then execute a command. The session host cannot set
-// the limits on itself: they would also restrict the spool files, and a lowered hard limit could not be
-// raised again for the next session.
+// limitsArg is the flag that makes agentd-shim set resource limits and then execute a command. The session host
+// cannot set the limits on itself: they would also restrict the spool files, and a lowered hard limit could not
+// be raised again for the next session.
 const limitsArg = "--limits"
 
 // withLimits changes cmd so that its program runs under the given resource limits.

@@ -50,7 +50,7 @@ func Main() int {
 		}
 		s.hangups, s.ignored = hangups, ignored
 		s.startCommand()
-		ready.Write([]byte{'+'}) // an error does no harm: if agentd has exited, the next agentd finds the session by its directory
+		ready.Write([]byte{'+'}) // ignore the error: if agentd has exited, the next agentd finds the session on disk
 		s.run()
 		st := s.spool.State()
 		syscall.Umask(s.umask)
@@ -75,8 +75,8 @@ func warmUp() {
 	lookPath("sh", "/", []string{"PATH=/bin"})
 }
 
-// configInput returns standard input as a non-blocking file. The runtime poller then waits for the
-// next session, and no thread is blocked. See awaitExit for the reason.
+// configInput returns standard input as a non-blocking file, so that waiting for the next session does not
+// block an OS thread. See awaitExit for why that matters.
 func configInput() *os.File {
 	syscall.SetNonblock(0, true)
 	return os.NewFile(0, "sessions")

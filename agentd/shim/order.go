@@ -13,7 +13,7 @@ import (
 // killAfter is the time between SIGTERM and SIGKILL for a command that has exceeded its time limit.
 const killAfter = 10 * time.Second
 
-// feed passes data to the command as its whole input.
+// feed queues data for the command's standard input, followed by EOF.
 func (in *input) feed(data []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// enlargePipe gives the pipe f room for n bytes. This fails if the account has too many large pipes
-// (see pipe(7)). enlargePipe ignores errors, because a small pipe works too.
+// enlargePipe tries to set the capacity of pipe f to n bytes. The kernel refuses if the account has too many
+// large pipes (see pipe(7)). Errors are ignored, because a small pipe is only slower.
 func enlargePipe(f *os.File, n int) {
 	if raw, err := f.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) { unix.FcntlInt(fd, unix.F_SETPIPE_SZ, n) })

@@ -14,8 +14,8 @@ const (
 	// pipeSize is the pipe size, in bytes, for a command that writes a lot of output. It lets the command
 	// keep writing while a batch is stored and sent.
 	pipeSize = 1 << 20
-	// maxFinalRead is how many bytes are still read from each output after the pumps are told to
-	// stop. It must be larger than a full pipe.
+	// maxFinalRead limits how many more bytes are read from each output stream after pumps.stop is called. It
+	// must exceed the pipe's capacity, so that no buffered output is lost.
 	maxFinalRead = 2 * pipeSize
 )
 
@@ -119,7 +119,7 @@ func (p *pumps) idleFor(d time.Duration) bool {
 // stop makes the pumps read what is available now, and then end.
 func (p *pumps) stop() {
 	p.mu.Lock()
-	defer p.mu.Unlock() // hold the lock while setting the deadlines, because a stopping pump clears its own
+	defer p.mu.Unlock() // a stopping pump clears its read deadline, so set the deadlines under the lock
 	p.stopping = true
 	for _, f := range p.outs {
 		f.SetReadDeadline(time.Unix(1, 0))

@@ -6,10 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// awaitExit returns when the process has exited. It does not reap the process, so the PID cannot be reused
-// yet. It waits in the runtime poller if the kernel supports that. If a thread blocked in waitid instead,
-// the Go runtime would check ten thousand times a second whether it needs the thread's processor. That
-// would slow down short commands.
+// awaitExit waits for the process to exit without reaping it, so the PID cannot be reused yet. It uses Go's
+// network poller if the kernel supports that. Blocking a thread in waitid would make the Go runtime's monitor
+// thread wake ten thousand times a second, which slows down short commands.
 func awaitExit(pid int) {
 	if fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK); err == nil {
 		f := os.NewFile(uintptr(fd), "pidfd")

@@ -29,10 +29,10 @@ import (
 
 const (
 	maxFile = 1 << 20
-	maxKeys = 4096 // in each list
+	maxKeys = 4096 // limit for each signers file
 )
 
-// file returns the path of one of the two lists.
+// `file` returns the path of the `signers` file, or of `order-signers` if ordersOnly is true.
 func file(data string, ordersOnly bool) string {
 	if ordersOnly {
 		return filepath.Join(data, place.OrderSignersFile)
@@ -40,7 +40,7 @@ func file(data string, ordersOnly bool) string {
 	return filepath.Join(data, place.SignersFile)
 }
 
-// read returns the keys of one list.
+// read returns the keys in the `signers` file, or in `order-signers` if ordersOnly is true.
 func read(data string, ordersOnly bool) ([]wire.Signer, error) {
 	b, err := durable.ReadPrivate(file(data, ordersOnly), maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -72,8 +72,8 @@ func parse(b []byte, ordersOnly bool) (keys []wire.Signer, err error) {
 	return keys, nil
 }
 
-// List returns the keys of both lists. If a key is in both, List returns it once, as a key that can sign
-// orders and statements.
+// List returns the keys in the files `signers` and `order-signers`. A key that is in both files is returned
+// once, without the orders-only restriction.
 func List(data string) ([]wire.Signer, error) {
 	all, err := read(data, false)
 	if err != nil {
@@ -108,7 +108,8 @@ func ForOrders(data string) (artifact.Signers, error) {
 	return artifact.ParseSigners([]byte(keys.String()))
 }
 
-// Add adds public keys to one of the lists. It returns the keys that were not in this list before.
+// Add adds public keys to the `signers` file, or to `order-signers` if ordersOnly is true. It returns the keys
+// that were not already in that file.
 func Add(data string, keys []byte, ordersOnly bool) (added []wire.Signer, err error) {
 	more, err := parse(keys, ordersOnly)
 	if err != nil {
@@ -125,8 +126,8 @@ func Add(data string, keys []byte, ordersOnly bool) (added []wire.Signer, err er
 	return added, err
 }
 
-// Remove removes the keys with these fingerprints from both lists. It returns the fingerprints that were
-// in neither list.
+// Remove deletes the keys with these fingerprints from `signers` and `order-signers`. It returns the
+// fingerprints that it did not find.
 func Remove(data string, fingerprints []string) (missing []string, err error) {
 	all, err := List(data)
 	if err != nil {
@@ -148,8 +149,8 @@ func Remove(data string, fingerprints []string) (missing []string, err error) {
 	return missing, nil
 }
 
-// change replaces one list with the result of f. f must either only add keys or only remove keys. If the
-// number of keys stays the same, the file is not rewritten.
+// change applies f to the keys in one signers file and saves the result. The function may add or remove keys,
+// but not both, because the file is rewritten only if the number of keys changes.
 func change(data string, ordersOnly bool, f func([]wire.Signer) []wire.Signer) error {
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
