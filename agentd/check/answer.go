@@ -84,7 +84,9 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 			poke(l.work)
 			return idleWait
 		}
-		return max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
+		// The wait counts from the start of this check, but the doubt counts from its answer. The bounds
+		// matter if the clock was set during the check.
+		return min(max(now.Sub(l.started), 0), l.pace.doubt()) + max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
 	case r.Code == wire.CodeBehind:
 		l.revokedAt = time.Time{}
 		l.Store.Refused(cred, r.Code)

@@ -116,6 +116,25 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 	})
 }
 
+func TestSecondCheckConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
+	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
+	checks := func(firstTakes time.Duration) (n int) {
+		within(t, func(i int, c credential.Credential) (*wire.CheckAnswer, error) {
+			if i == 1 {
+				time.Sleep(firstTakes)
+			}
+			return gone(i, c)
+		}, func(_ *Loop, p *fake) {
+			time.Sleep(time.Hour)
+			n = len(p.times())
+		})
+		return n
+	}
+	if quick, slow := checks(0), checks(20*time.Second); slow != quick {
+		t.Errorf("%d checks after a slow answer, but %d after a quick one", slow, quick)
+	}
+}
+
 func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 	own, former := &credential.Plane{URL: "https://new.example"}, &credential.Plane{URL: "https://Old.example:8443"}
 	for named, want := range map[string]string{
