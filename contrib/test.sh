@@ -5,16 +5,21 @@
 set -eu
 cd "$(dirname "$0")/.."
 contrib/setup.sh test
+# With the Makefile's flags, the tests and the programs that they build share compiled packages.
+export GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -ldflags=-s ${GOFLAGS:-}"
 race=
 if [ "${RACE:-}" = 1 ]; then race=-race; CGO_ENABLED=1; export CGO_ENABLED; fi
 if [ "${1:-}" = quick ]; then
   packages=$(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|clitest|core/ssh|planed/cli|planed/migrate|store/postgres|plugins/catalog)(/|$)')
   # shellcheck disable=SC2086 # one word per package
-  exec go run ./contrib/testrun $race -short $packages
+  exec go run ./contrib/testrun $race -vet=off -short -p 4 $packages
 fi
 echo "All tests take about 25 minutes on two cores. For a quick run of under two minutes, use: make test-quick"
 make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
+# No result is reused, because go test does not notice changes in the programs that a test builds.
+# Many tests mostly wait, so four packages run at once, the longest ones first.
 # shellcheck disable=SC2086 # one flag or none
-exec go run ./contrib/testrun $race -timeout 60m -p 2 ./...
+exec go run ./contrib/testrun $race -vet=off -count=1 -timeout 60m -p 4 \
+  ./contrib/e2e ./agentd/e2e ./contrib/swarm ./planed/store/postgres ./...

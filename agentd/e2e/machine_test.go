@@ -222,10 +222,8 @@ const patience = time.Minute
 // waitFor calls ok() repeatedly until it returns true.
 func (m *machine) waitFor(what string, ok func() bool) {
 	m.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			m.t.Fatalf("timeout while waiting for %s", what)
-		}
+	if !programs.Await(patience, ok) {
+		m.t.Fatalf("timeout while waiting for %s", what)
 	}
 }
 

@@ -18,6 +18,7 @@ func requestSessions(agentd, token string) string {
 // TestSystemScopeSeparatesAccounts installs the agents of two accounts in system scope. The
 // same service manager runs both agents, and their data directories have the same parent.
 func TestSystemScopeSeparatesAccounts(t *testing.T) { // R31, R33
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "erin", NoLinger: true}}})
 	w.sh(h, "root", "printf 'dana ALL=(ALL) NOPASSWD: ALL\nerin ALL=(ALL) NOPASSWD: ALL\n' > /etc/sudoers.d/both")

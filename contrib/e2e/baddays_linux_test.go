@@ -36,6 +36,7 @@ func pinOf(t *testing.T, rootPEM string) string {
 // TestLoginRefusesServerThatIsNotAPlane tries to log in to servers that respond in other ways
 // than a plane. fleet must store no login for them, and the existing login must keep working.
 func TestLoginRefusesServerThatIsNotAPlane(t *testing.T) { // R22
+	t.Parallel()
 	w := newWorld(t)
 	p, _ := fakeplane.Start(t)
 	pin := pinOf(t, p.Roots)
@@ -104,6 +105,7 @@ esac
 `
 
 func TestUnknownPlatformIsRefusedBeforeAnythingIsWritten(t *testing.T) { // R3
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "riscv"}, {Name: "bsd"}, {Name: "odd"}},
 		Prepare: func(root string) error {
@@ -140,6 +142,7 @@ func TestUnknownPlatformIsRefusedBeforeAnythingIsWritten(t *testing.T) { // R3
 // TestInstallOverDamagedCredential damages the credential file in several ways and installs
 // again. The install either succeeds or says what a person must decide.
 func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
+	t.Parallel()
 	w := newWorld(t)
 	var accounts []lab.Account
 	damages := []string{"cut", "empty", "garbage"}
@@ -200,6 +203,7 @@ exec /usr/lib/openssh/sftp-server
 
 // TestDiskFillsDuringUpload fills the disk after fleet has checked its free space.
 func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", HomeBytes: 130 << 20}},
 		SSHDConfig: "Subsystem sftp /usr/local/bin/filling-sftp\n",

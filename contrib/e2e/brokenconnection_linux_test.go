@@ -21,6 +21,7 @@ import (
 // TestCommandsSurviveBrokenConnection resets and stalls the connection of several running
 // commands. They continue over one new connection, and no output is lost or repeated.
 func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})

@@ -93,6 +93,7 @@ func (w *world) code(a *atTerminal) string {
 // TestInstallWithoutLoginOffersCode checks that a person who has SSH access but no login
 // session can install after a logged-in person approves the code.
 func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	o := w.elsewhere()
@@ -203,6 +204,7 @@ func (w *world) inAgent(k agent.Agent) string {
 // TestRequireTouchAdmitsOnlyWithSecurityKey checks that with --require-touch, a login
 // session alone admits no machine, neither over SSH nor with a code.
 func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "ops"}}})
 	w.stopPlane()

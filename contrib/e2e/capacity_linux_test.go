@@ -12,6 +12,7 @@ import (
 )
 
 func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R39
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")

@@ -68,6 +68,7 @@ func (w *world) enrollStatus(h *lab.Host, account, status string) (doc struct{ S
 // TestEnrollByCode enrolls a machine without SSH access. A person who is logged in
 // elsewhere approves the code.
 func TestEnrollByCode(t *testing.T) { // R7, R8, R29
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.carry(h, "dana")
@@ -186,6 +187,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 // TestEnrollSurvivesPlaneRestart checks that a plane restart loses neither a pending
 // request nor an approval that the machine has not collected yet.
 func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.carry(h, "dana")

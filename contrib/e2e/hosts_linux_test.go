@@ -63,6 +63,7 @@ func (w *world) reinstall(h *lab.Host, account string) {
 }
 
 func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "eve"}, {Name: "finn"}, {Name: "gus"}}})
 
@@ -131,6 +132,7 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 }
 
 func TestInvitationWorksOnce(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.must("fleet", "person", "add", "eve", "--out", w.dir+"/eve.invite")
 	clean := w.env
@@ -146,6 +148,7 @@ func TestInvitationWorksOnce(t *testing.T) {
 
 // TestHostWithoutUserManager installs on a host where systemd runs no user managers.
 func TestHostWithoutUserManager(t *testing.T) { // R29
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", NoLinger: true}}, Prepare: func(root string) error {
 		units := filepath.Join(root, "etc/systemd/system")
@@ -189,6 +192,7 @@ func TestHostWithoutUserManager(t *testing.T) { // R29
 // TestUnwritableCrontabIsReported checks that the agent runs although the crontab cannot be
 // written. The install and a blocker must report that the agent will not start after a reboot.
 func TestUnwritableCrontabIsReported(t *testing.T) { // R30
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Prepare: func(root string) error {
 		// Disable the cron daemon, because it would create the crontab directory again.
@@ -230,6 +234,7 @@ func TestUnwritableCrontabIsReported(t *testing.T) { // R30
 // TestInstallOverDropbear installs for root and for a user over an SSH server that is not
 // OpenSSH.
 func TestInstallOverDropbear(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Dropbear: true, Accounts: []lab.Account{{Name: "root"}, {Name: "dana"}}})
 	t.Cleanup(func() {

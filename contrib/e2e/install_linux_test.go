@@ -28,6 +28,7 @@ func (w *world) nothingInstalled(h *lab.Host, account string) {
 }
 
 func TestInstallRefusesBadHosts(t *testing.T) { // R2, R3
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "tiny", HomeBytes: 16 << 20}, {Name: "noexec", NoExec: true}, {Name: "fixed"}}})
 	key := w.lab.KeyPath()
@@ -81,6 +82,7 @@ func TestInstallRefusesBadHosts(t *testing.T) { // R2, R3
 }
 
 func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	for name, spoil := range map[string]func(base string) error{
@@ -120,6 +122,7 @@ func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 }
 
 func TestInstallAfterPlaneOutageAndLostCredential(t *testing.T) { // R6
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.fails(9, "pin", "login", w.url, "--ca-pin", "sha256:"+strings.Repeat("0", 64), "--key", w.lab.KeyPath())
@@ -152,6 +155,7 @@ func (w *world) strangersKey() string {
 
 // TestInstallKilledAtEveryStep kills fleet after each reported step and runs it again.
 func TestInstallKilledAtEveryStep(t *testing.T) { // R6
+	t.Parallel()
 	w := newWorld(t)
 	steps := []string{"connect", "host-key", "platform", "admit", "upload", "verify", "credential", "service", "first-check"}
 	var accounts []lab.Account
@@ -207,6 +211,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 }
 
 func TestConcurrentInstallsCreateOneMachine(t *testing.T) { // R6
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	results := make(chan result, 2)
@@ -233,6 +238,7 @@ func TestConcurrentInstallsCreateOneMachine(t *testing.T) { // R6
 }
 
 func TestInstallOnManyHosts(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "eve"}}})
 	fp := w.fingerprint(h)
@@ -306,6 +312,7 @@ func TestInstallOnManyHosts(t *testing.T) {
 }
 
 func TestInstallInSystemScope(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", NoLinger: true}}})
 	w.sh(h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/dana 2>/dev/null || true")
@@ -329,6 +336,7 @@ func TestInstallInSystemScope(t *testing.T) {
 
 // An account has a machine in each scope. Each command works on the machine that it names.
 func TestTwoInstallationsOfOneAccount(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}}})
 	w.sh(h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/dana")
@@ -355,6 +363,7 @@ func TestTwoInstallationsOfOneAccount(t *testing.T) {
 }
 
 func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{SSHDConfig: "AllowStreamLocalForwarding no\n"})
 	doc := w.install(h, "dana", "box", "--service-manager", "plain")
@@ -383,6 +392,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 }
 
 func TestRestartStartsAnAgentThatIsDown(t *testing.T) { // R29
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")

@@ -46,6 +46,7 @@ func (w *world) interrupted(what string, c *exec.Cmd, says func() string, words 
 // TestInterruptWithoutConnectionEndsFleet interrupts fleet while it has no connection. fleet
 // then exits at once, because it cannot pass the interrupt on to the remote command.
 func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})

@@ -70,6 +70,7 @@ func (w *world) plugins() string {
 }
 
 func TestInstallThroughJumpHost(t *testing.T) { // R2, R32, R40, R41
+	t.Parallel()
 	w := newWorld(t)
 	key, public := w.newKey("bastion-key")
 	bastion := w.host(lab.HostSpec{Name: "bastion", Accounts: []lab.Account{{Name: "jay"}}, NoLabKey: true, AuthorizedKeys: []string{public}})
@@ -194,6 +195,7 @@ func readAll(r interface{ Read([]byte) (int, error) }, b []byte) bool {
 // TestJumpHostsWithDifferentLogins goes through two jump hosts that accept different users
 // and keys. A separate ssh-agent holds one of the keys.
 func TestJumpHostsWithDifferentLogins(t *testing.T) { // R2, R32
+	t.Parallel()
 	w := newWorld(t)
 	key1, public1 := w.newKey("k1")
 	key2, public2 := w.newKey("k2")
@@ -282,6 +284,7 @@ func (w *world) agent(name string, keys ...string) string {
 
 // TestInstallThroughProxyCommand reaches a hidden host through ProxyCommand.
 func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
+	t.Parallel()
 	w := newWorld(t)
 	bastion := w.host(lab.HostSpec{Name: "bastion", Accounts: []lab.Account{{Name: "jay"}}})
 	box := w.host(lab.HostSpec{Name: "box", Hidden: true, From: []string{"bastion"}})

@@ -23,6 +23,7 @@ import (
 
 // TestLifeOfAMachine uses a machine from its install to its uninstall.
 func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	doc := w.install(h, "dana", "box", "--label", "env=prod")
@@ -374,7 +375,8 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	w.must("fleet", "audit", "verify")
 }
 
-// TestNothingLeaks looks for secrets and addresses in places that must not contain them.
+// TestNothingLeaks looks for secrets and addresses in places that must not contain them. It
+// samples all processes of this computer, so it does not run in parallel with other tests.
 func TestNothingLeaks(t *testing.T) { // R1, R18
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
@@ -469,6 +471,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 
 // TestSessionSurvivesKilledAgent kills agentd while a session writes output.
 func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
@@ -499,6 +502,7 @@ func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
 
 // TestPlaneOutageInterruptsNothing kills the plane and runs a command.
 func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
@@ -518,6 +522,7 @@ func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 
 // TestClosedOutputEndsCommand closes the pipe that exec writes to, as head does.
 func TestClosedOutputEndsCommand(t *testing.T) { // R34
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")

@@ -64,6 +64,7 @@ func sortedLines(s string) string {
 
 // TestCommandsOnManyMachines runs commands on the machines of two accounts on one host.
 func TestCommandsOnManyMachines(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	w.install(h, "dana", "box-1", "--label", "env=prod")

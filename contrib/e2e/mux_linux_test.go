@@ -73,6 +73,7 @@ func runsItself(c *exec.Cmd) bool {
 }
 
 func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
@@ -320,6 +321,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 // TestMuxRunsCommandsForFleet removes the program fleet-front while the mux is running. The commands that
 // the mux runs must still work, and all others must fail.
 func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
@@ -347,6 +349,7 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 }
 
 func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
+	t.Parallel()
 	w := newWorld(t)
 	w.startMux()
 	w.must("fleet", "mux", "stop")
@@ -398,6 +401,7 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 // start replaces that mux. The mux of another installation keeps running, and so does its
 // command.
 func TestNewerFleetReplacesMux(t *testing.T) { // R32
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")

@@ -51,6 +51,7 @@ func receiveMail(c *textproto.Conn, to io.Writer) {
 
 // Both examples run under the hardened unit, and report a real agent.
 func TestOperatorHearsOfTroubleByMailAndWebhook(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	smtp, hook, got := w.inbox()
 	h := w.hardenedPlane(fmt.Sprintf(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --test-floor 200ms --check-interval 500ms --metrics-listen 127.0.0.1:9464 --notify /usr/bin/both.sh

@@ -17,6 +17,7 @@ import (
 // TestOrdersWaitForMachine leaves orders for a laptop that is off. The laptop runs them when it is on
 // again.
 func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "laptop")

@@ -38,6 +38,7 @@ systemctl --no-legend --plain list-units --all '*fleet-try*'; ps -A -o args= | g
 }
 
 func TestPluginTestOnHost(t *testing.T) { // R40, R41
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	at := append([]string{"--host", "dana@" + h.Addr(), "-i", w.lab.KeyPath()}, "--json")

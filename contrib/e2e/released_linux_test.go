@@ -16,6 +16,7 @@ import (
 // this tree. After each step, the released fleet and the new fleet must both work with the same
 // state files.
 func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
+	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Need(t, "../.."))
 	h := before.host(lab.HostSpec{})

@@ -56,6 +56,7 @@ systemctl enable --now planed || { systemctl status planed; journalctl -u planed
 // everything that the sandbox of the unit could break: a port below 1024, the metrics, an audit
 // sink outside its data directory, the watchdog, SIGHUP and a backup.
 func TestPlaneWorksAsHardenedService(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.hardenedPlane(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --metrics-listen 127.0.0.1:9464 --audit-sink /var/log/fleet/audit.log --gate-token-file /etc/planed/gate
 WatchdogSec=15`, map[string]string{})

@@ -10,6 +10,7 @@ import (
 )
 
 func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	environ, starts := programs.CountSSH(t)

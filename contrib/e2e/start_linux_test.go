@@ -48,6 +48,7 @@ func commands(page string) []string {
 // machine. The host names on the page lead to hosts of the lab. For this, the shell that
 // runs the commands sees other files in place of /etc/hosts and ssh's own configuration.
 func TestStartPageWorks(t *testing.T) {
+	t.Parallel()
 	lab.Need(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()

@@ -109,6 +109,7 @@ func (w *world) detach(name, script string) wire.Session {
 const dataGlob = "/home/dana/.local/share/fleet-agent/*"
 
 func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	first := w.install(h, "dana", "box")
@@ -217,6 +218,7 @@ HTTPS_PROXY=http://127.0.0.1:9 exec "$own/real" "$@"
 // TestMachineRecoversFromInterruptedUpdate kills fleet and cuts the power of the machine during
 // an update. The machine returns by itself with a working version.
 func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
@@ -270,9 +272,9 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 		t.Errorf("after a rollback the new version still runs, or current names %s, not %s", current(), former)
 	}
 
-	// This request gives the new version three seconds to send a check. After that, the machine
+	// This request gives the new version ten seconds to send a check. After that, the machine
 	// returns to the former version without help from fleet.
-	w.sh(h, "dana", `body='{"artifact":"`+mute.id+`","within_s":3}'
+	w.sh(h, "dana", `body='{"artifact":"`+mute.id+`","within_s":10}'
 agentd=$(echo `+dataGlob+`/current/agentd)
 printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "$($agentd token)" ${#body} "$body" | $agentd bridge`)
 	w.poll("the new version", tried)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestWebNamesCertificateThatBrowserSees(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	r := w.run("fleet", "web")
 	browser := &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}

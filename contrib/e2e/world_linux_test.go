@@ -50,7 +50,7 @@ func run(m *testing.M) int {
 	}
 	// Parallel tests mostly wait, so more of them run at once than there are cores.
 	flag.Parse()
-	if err := flag.Set("test.parallel", "4"); err != nil {
+	if err := flag.Set("test.parallel", "5"); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -11,11 +11,11 @@ import (
 const pollEvery = 10 * time.Millisecond
 
 // Poll calls try() until it returns nil. If the context ends first, Poll returns the last error
-// of try().
+// of try(). It pauses longer after a slow call, so that a try() that starts programs leaves the
+// processors to the work that it waits for.
 func Poll(ctx context.Context, try func() error) error {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
 	for {
+		began := time.Now()
 		err := try()
 		if err == nil {
 			return nil
@@ -23,7 +23,7 @@ func Poll(ctx context.Context, try func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w (%v)", err, context.Cause(ctx))
-		case <-tick.C:
+		case <-time.After(pollEvery + min(8*time.Since(began), 250*time.Millisecond)):
 		}
 	}
 }

@@ -214,16 +214,9 @@ func (w *world) fails(exit int, words string, args ...string) {
 
 func (w *world) poll(what string, f func() error) {
 	w.t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			w.t.Fatalf("waited for %s: %v", what, err)
-		}
-		time.Sleep(50 * time.Millisecond)
+	var err error
+	if !programs.Await(patience, func() bool { err = f(); return err == nil }) {
+		w.t.Fatalf("waited for %s: %v", what, err)
 	}
 }
 

@@ -167,7 +167,7 @@ func TestRollingUpgradeToLaterSchema(t *testing.T) {
 	added := fmt.Sprintf("%s/%04d_later.sql", migrations, len(must(filepath.Glob(migrations+"/*.sql")))+1)
 	w.write(w.dir+"/later.sql", "ALTER TABLE machine ADD COLUMN later bigint;\n")
 	w.write(w.dir+"/overlay", string(must(json.Marshal(map[string]any{"Replace": map[string]string{added: w.dir + "/later.sql"}}))))
-	w.ok(programs.Build(w.dir, []string{"-trimpath", "-overlay", w.dir + "/overlay", "-ldflags", "-X main.version=later"}, "planed"))
+	w.ok(programs.Build(w.dir, []string{"-trimpath", "-overlay", w.dir + "/overlay", "-ldflags", "-s -X main.version=later"}, "planed"))
 
 	tr := w.startTraffic()
 	replace := func(r *replica, program string) {

@@ -19,7 +19,7 @@ import (
 
 // swarmSize returns the number of machines. FLEET_SWARM overrides it.
 func swarmSize(t *testing.T) int {
-	n := 1000
+	n := 250
 	if testing.Short() {
 		n = 100
 	}

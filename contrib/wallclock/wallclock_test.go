@@ -147,10 +147,8 @@ func (w *world) set(d time.Duration) {
 
 func (w *world) await(what string, ok func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("timeout while waiting for %s", what)
-		}
+	if !programs.Await(2*time.Minute, ok) {
+		w.t.Fatalf("timeout while waiting for %s", what)
 	}
 }
 

@@ -144,12 +144,9 @@ func (p *plane) start() {
 // limit is only reached if the test fails.
 func (p *plane) until(what string, f func() bool) {
 	p.t.Helper()
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		if f() {
-			return
-		}
+	if !programs.Await(2*time.Minute, f) {
+		p.t.Fatalf("waited in vain until %s; log:\n%s", what, p.log)
 	}
-	p.t.Fatalf("waited in vain until %s; log:\n%s", what, p.log)
 }
 
 func (p *plane) kill() {

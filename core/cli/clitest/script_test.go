@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaries = dir
-	cmd := exec.Command("go", "build", "-o", dir+"/", "-ldflags", "-X main.version=1.2.3", "fleet.example/fleet/cmd/fleet", "fleet.example/fleet/cmd/fleet-front", "fleet.example/fleet/cmd/planed")
+	cmd := exec.Command("go", "build", "-o", dir+"/", "-ldflags", "-s -X main.version=1.2.3", "fleet.example/fleet/cmd/fleet", "fleet.example/fleet/cmd/fleet-front", "fleet.example/fleet/cmd/planed")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		panic(string(out))
 	}

@@ -1,0 +1,19 @@
+package programs
+
+import "time"
+
+// Await calls ok() until it returns true, and reports whether that happened within the limit. It
+// pauses longer after a slow call, so that an ok() that starts programs leaves the processors to
+// the work that it waits for.
+func Await(limit time.Duration, ok func() bool) bool {
+	for end := time.Now().Add(limit); ; {
+		began := time.Now()
+		if ok() {
+			return true
+		}
+		if began.After(end) {
+			return false
+		}
+		time.Sleep(10*time.Millisecond + min(8*time.Since(began), 250*time.Millisecond))
+	}
+}
