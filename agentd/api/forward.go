@@ -25,8 +25,9 @@ const (
 	maxForwards = 512
 )
 
-// forward connects the client to a loopback port or UNIX socket on this machine, never to another host. If the
-// token is limited to a workspace, the socket must be inside that workspace.
+// forward connects the client to a loopback port or UNIX socket on this machine, never to another host. It
+// connects with the account's permissions. If the token is limited to a workspace, the socket must be inside
+// that workspace.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	done, err := s.beginForward(w, r)
 	if err != nil {

@@ -61,8 +61,8 @@ const (
 	idleWait  = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
 	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
-	// after an hour of uptime, because some machines run only a few hours a day. It then asks once a day, and
-	// gives up 30 days after the deletion.
+	// an hour after agentd starts, because some machines run only a few hours a day. It then asks once a day,
+	// and gives up 30 days after the deletion. Each attempt times out after askAgainWithin.
 	askAgainFirst  = time.Hour
 	askAgainEvery  = 24 * time.Hour
 	askAgainWithin = 15 * time.Minute

@@ -16,7 +16,7 @@ const (
 	maxFloor = 15 * time.Minute
 	// minTestFloor is the shortest time between checks that a plane in a test lab can allow.
 	minTestFloor = 100 * time.Millisecond
-	// revokedGap is how long a machine waits before it asks the plane to confirm a `revoked` answer. The checks
+	// revokedGap is the minimum time between a `revoked` answer and the second one that confirms it. The checks
 	// stop only after that confirmation (R22).
 	revokedGap = time.Minute
 	labGap     = 6 // a test lab shortens revokedGap to this multiple of its floor

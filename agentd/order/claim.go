@@ -129,8 +129,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	return true
 }
 
-// reportAgain resends the status of an order that is already in the journal. The plane offers such an order
-// again only if it missed the previous report.
+// reportAgain makes the runner resend the status of an order that is already in the journal. The plane offers
+// such an order again only if it missed the previous report.
 func (r *Runner) reportAgain(n Name) {
 	r.Journal.Confirm(n, false)
 	r.mu.Lock()

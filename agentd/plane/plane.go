@@ -99,7 +99,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	}, p.RootsPEM), nil
 }
 
-// Over is like New, but sends its requests through the given transport.
+// Over is like New, but sends its requests through tr and ignores p's trust roots.
 func Over(tr http.RoundTripper, p credential.Plane, gate *wire.CredentialGate) *Client {
 	c := &Client{base: strings.TrimRight(p.URL, "/"), http: &http.Client{
 		Transport:     tr,

@@ -18,7 +18,7 @@ import (
 
 // dial connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial
 // asks the host to create the socket again. If the session host is about to exit, dial waits until it has
-// exited.
+// exited, so that the caller finds it either reachable or gone.
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

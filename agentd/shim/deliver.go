@@ -155,8 +155,9 @@ func (c *conn) send() {
 	defer c.outbox.close()
 	var buf []byte
 	for {
-		// Hold the lock until the client has caught up. This blocks deliver() and so pauses the command.
-		// Otherwise the command could keep producing output, and a slower client would never catch up.
+		// Hold the lock until the client has caught up. This blocks deliver() and so pauses the command, for up
+		// to deliverTimeout. Otherwise the command could keep producing output, and a slower client would never
+		// catch up.
 		c.outbox.lock <- struct{}{}
 		over := false
 		for again := true; again; {

@@ -131,8 +131,8 @@ func (e *events) detach(reader int) bool {
 	return true
 }
 
-// take waits for events and appends roughly `max` bytes of them to buf. Once the stream has ended, it returns
-// buf unchanged.
+// take waits for events and appends roughly `max` bytes of them to buf. Once the stream has ended and every
+// event has been taken, it returns buf unchanged.
 func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]byte, error) {
 	for {
 		e.mu.Lock()

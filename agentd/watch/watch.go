@@ -199,8 +199,8 @@ type Reader struct {
 	number int
 }
 
-// Next waits for events and appends roughly `max` bytes of them to buf, as JSON lines. Once the watch has
-// ended, Next returns buf unchanged. It fails if another reader has replaced this one.
+// Next waits for events and appends roughly `max` bytes of them to buf, as JSON lines. Once the watch has ended
+// and every event has been read, Next returns buf unchanged. It fails if another reader has replaced this one.
 func (r *Reader) Next(ctx context.Context, buf []byte, max int) ([]byte, error) {
 	return r.watch.events.take(ctx, r.number, buf, max)
 }

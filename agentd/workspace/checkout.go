@@ -30,7 +30,8 @@ func checkRepo(p wire.WorkspaceRepo) error {
 	return nil
 }
 
-// withoutUser strips the user name from a repository's HTTP URL, so that URLs can be compared.
+// withoutUser strips the user name from a repository's HTTP URL, because URLs that differ only in the user name
+// lead to the same repository.
 func withoutUser(repo string) string {
 	scheme, rest, _ := strings.Cut(repo, "://")
 	host, _, _ := strings.Cut(rest, "/")

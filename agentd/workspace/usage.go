@@ -20,8 +20,8 @@ const (
 	maxHardLinks = 200_000
 )
 
-// markUsed stores the workspace's last-use time as the modification time of its record file. A field in the
-// record would need free disk space, and older agents would reject it.
+// markUsed stores the workspace's last-use time as the modification time of its record file. Unlike a new
+// field, this needs no free disk space and leaves the record's format unchanged for older agents.
 func (m *Manager) markUsed(name string) {
 	if err := os.Chtimes(m.recordPath(name), time.Time{}, time.Now()); err != nil {
 		m.Log.Debug("cannot record the use of a workspace", "workspace", name, "error", err)

@@ -14,7 +14,7 @@
 //   - Nothing is left behind. A pipe to each plugin closes when the host process exits. A plugin that uses the
 //     SDK then removes its socket directory and kills its process group. On Linux, the kernel also sends SIGTERM
 //     to the plugin when the thread that started it dies. This also ends a plugin that is still starting. Any
-//     directory that still remains is removed the next time a plugin starts.
+//     directory that still remains is no longer locked, so it is removed the next time a plugin starts.
 //   - A failure causes one error. The error names the plugin's file and version, fleet's
 //     version, and what to upgrade. A plugin is never restarted automatically.
 //

@@ -15,9 +15,9 @@ import (
 )
 
 // Hosts that share a home directory also share their service files, so each installation needs its own service
-// name. The first installation uses serviceName. Later ones append the name of their data directory. An install
-// creates its installation ID before it looks for other installations, so two concurrent installs cannot both
-// conclude that they came first.
+// name, and must never write or remove another installation's files. The first installation uses serviceName.
+// Later ones append the name of their data directory. An install creates its installation ID before it looks
+// for other installations, so two concurrent installs cannot both conclude that they came first.
 
 // Systemd is the name of the plugin for systemd.
 const Systemd = "systemd"

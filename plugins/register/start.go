@@ -73,8 +73,8 @@ func (s *Service) attempt(ctx context.Context, do func(context.Context, sdk.Host
 	return err
 }
 
-// overheard is a Host that records what the last command printed, because a plugin's error may not include that
-// text.
+// overheard is a Host that records the most recent non-empty command output, because a plugin's error may not
+// include that text.
 type overheard struct {
 	sdk.Host
 	mu      sync.Mutex
