@@ -2,7 +2,7 @@
 // a UNIX socket in the data directory. The socket has mode 0600, and the plane refuses peers with
 // another user ID. The socket needs no other authentication.
 //
-// The socket must not be reachable in any other way, for example over the network. The package knows nothing
+// The socket must not be reachable in any other way, for example over the network. The package must not know
 // about persons or login sessions.
 package admin
 
@@ -87,7 +87,7 @@ type Recovered struct {
 	Schema     string `json:"schema"`
 	Owner      string `json:"owner"`
 	InviteFile string `json:"invite_file"`
-	// The "alone" field is true if the new invitation is now the only way to log in as an owner.
+	// Alone is true if the new invitation is now the only way to log in as an owner.
 	Alone  bool     `json:"alone,omitempty"`
 	Keys   []Key    `json:"keys,omitempty"`         // keys that can still log in as the owner
 	Others []string `json:"other_owners,omitempty"` // other owners who can log in

@@ -17,7 +17,7 @@ func (a *API) laneOf(rt *Route, c *call) lane {
 	switch rt.Who {
 	case Machine:
 		return machineLane
-	case Sleeper: // these routes need no gate token, so keep their callers out of machineLane
+	case Sleeper: // these routes need no gate token, but callers without one must not fill machineLane
 		if a.Gate != nil && verified(c.r.TLS) == nil {
 			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
 				return publicLane

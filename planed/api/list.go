@@ -13,7 +13,7 @@ import (
 // selection returns a selection of all machines at the present time.
 func (a *API) selection() store.Selection { return store.Selection{Policy: a.Policy, Now: a.Now()} }
 
-// machines is GET /v1/machines. wire.MachineFilter describes the query.
+// machines handles GET /v1/machines. wire.MachineFilter describes the query.
 func (a *API) machines(c *call) error {
 	f, err := parseFilter(c.r.URL.Query(), a.selection())
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// uploadLog is POST /v1/uploads/logs (R16).
+// uploadLog handles POST /v1/uploads/logs (R16).
 func (a *API) uploadLog(c *call) error {
 	receipt, err := a.takeLog(c)
 	switch {
@@ -48,7 +48,7 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, standing(did.Standing, from.Machine)
 }
 
-// uploadedLog is GET /v1/machines/{id}/log.
+// uploadedLog handles GET /v1/machines/{id}/log.
 func (a *API) uploadedLog(c *call) error {
 	id, err := c.id()
 	if err != nil {

@@ -44,7 +44,7 @@ func notFound(err error, id string) error {
 	return err
 }
 
-// admit is POST /v1/machines. The request contains only the digests of the machine's credential and
+// admit handles POST /v1/machines. The request contains only the digests of the machine's credential and
 // installation ID, so the plane cannot leak either secret.
 func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	inst, err := secret.ParseDigest(req.InstallationDigest)
@@ -166,7 +166,7 @@ func (a *API) rename(c *call, req wire.RenameRequest) error {
 	return a.editAndShow(c, store.Change{Rename: &req.Name})
 }
 
-// transfer is POST /v1/machines/{id}/transfer.
+// transfer handles POST /v1/machines/{id}/transfer.
 func (a *API) transfer(c *call, req wire.TransferRequest) error {
 	if err := wire.CheckName(req.To); err != nil {
 		return bad("to: %s", err)
@@ -187,7 +187,7 @@ const maxAge = 100 * 365 * 24 * time.Hour
 // requestScopes maps each kind of request to the scope that a token needs for it.
 var requestScopes = map[string]string{wire.RequestLogs: wire.ScopeLogs, wire.RequestProbe: wire.ScopeLogs, wire.RequestRotate: wire.ScopeRotate}
 
-// ask is POST /v1/machines/{id}/requests.
+// ask handles POST /v1/machines/{id}/requests.
 func (a *API) ask(c *call, req wire.AskRequest) error {
 	scope, ok := requestScopes[req.Kind]
 	if !ok {

@@ -66,8 +66,8 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 // resolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
 const resolveBody = 700 << 10
 
-// resolve is POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the whole
-// index.
+// resolve handles POST /v1/resolve. It does not resolve ID prefixes, because each would need a search of the
+// whole index.
 func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	if len(req.Words) > wire.MaxResolve {
 		return bad(`"words" must have at most %d elements`, wire.MaxResolve)
@@ -95,7 +95,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	})
 }
 
-// names is GET /v1/names.
+// names handles GET /v1/names.
 func (a *API) names(c *call) error {
 	return c.answerWords(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
 		// Start at "-" to skip unnamed machines: it sorts after the empty name and before all others.
@@ -107,7 +107,7 @@ func (a *API) names(c *call) error {
 	})
 }
 
-// labels is GET /v1/labels.
+// labels handles GET /v1/labels.
 func (a *API) labels(c *call) error { return c.answerWords(a.Store.Labels) }
 
 // answerWords sends the words that start with the "prefix" query parameter, in sorted order.

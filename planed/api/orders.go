@@ -44,7 +44,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	return nil
 }
 
-// submitOrder is POST /v1/orders. The plane accepts orders from every person for every machine,
+// submitOrder handles POST /v1/orders. The plane accepts orders from every person for every machine,
 // because the machine itself decides whose signatures it accepts (R37).
 func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 	now := a.Now()
@@ -140,7 +140,7 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	return f, nil
 }
 
-// orders is GET /v1/orders.
+// orders handles GET /v1/orders.
 func (a *API) orders(c *call) error {
 	f, err := parseOrderFilter(c.r.URL.Query())
 	if err != nil {
@@ -182,7 +182,7 @@ func noOrder(machine, id string) error {
 	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "machine " + machine + " has no order " + id}}
 }
 
-// order is GET /v1/orders/{machine}/{id}.
+// order handles GET /v1/orders/{machine}/{id}.
 func (a *API) order(c *call) error {
 	machine, id, err := c.orderPath()
 	if err != nil {
@@ -198,7 +198,7 @@ func (a *API) order(c *call) error {
 	return a.showOrder(c, all[0])
 }
 
-// cancelOrder is POST /v1/orders/{machine}/{id}/cancel.
+// cancelOrder handles POST /v1/orders/{machine}/{id}/cancel.
 func (a *API) cancelOrder(c *call) error {
 	machine, id, err := c.orderPath()
 	if err != nil {
@@ -241,7 +241,7 @@ func (a *API) machineRequest(c *call) store.MachineRequest {
 // maxHave is the maximum length of OrderClaim.Have, and also of OrderClaim.Busy.
 const maxHave = 64
 
-// claimOrder is POST /v1/orders/claim.
+// claimOrder handles POST /v1/orders/claim.
 func (a *API) claimOrder(c *call) error {
 	var req wire.OrderClaim
 	if err := decodeLenient(c.body, &req); err != nil {
@@ -267,10 +267,10 @@ func (a *API) claimOrder(c *call) error {
 	return c.answer(out)
 }
 
-// renewOrder is POST /v1/orders/{id}/renew.
+// renewOrder handles POST /v1/orders/{id}/renew.
 func (a *API) renewOrder(c *call) error { return a.takeReport(c, nil) }
 
-// reportOrder is POST /v1/orders/{id}/state.
+// reportOrder handles POST /v1/orders/{id}/state.
 func (a *API) reportOrder(c *call) error {
 	var r wire.OrderReport
 	if err := decodeLenient(c.body, &r); err != nil {

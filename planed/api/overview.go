@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// overview is GET /v1/overview. It does not need to read any machine rows.
+// overview handles GET /v1/overview. It does not need to read any machine rows.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
 	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers} {

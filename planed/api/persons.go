@@ -31,7 +31,7 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 	return v
 }
 
-// persons is GET /v1/persons.
+// persons handles GET /v1/persons.
 func (a *API) persons(c *call) error {
 	all, waiting, err := a.Store.Persons(c.ctx(), a.Now())
 	if err != nil {
@@ -56,7 +56,7 @@ func (c *call) personName() (string, error) {
 	return name, nil
 }
 
-// person is GET /v1/persons/{name}.
+// person handles GET /v1/persons/{name}.
 func (a *API) person(c *call) error {
 	name, err := c.personName()
 	if err != nil {
@@ -94,7 +94,7 @@ func (a *API) unlockPerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Unlock: true}, wire.PersonUnlocked)
 }
 
-// unlockSince is POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
+// unlockSince handles POST /v1/persons/{name}/unlock-since. It is separate from the plain unlock route, because
 // older planes ignore that route's body and would unlock the person without removing any keys.
 func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	if req.Since.IsZero() {
@@ -113,7 +113,7 @@ func (a *API) removePerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Remove: true}, wire.PersonRemoved)
 }
 
-// addKey is POST /v1/persons/{name}/keys. An owner can add a key to any person. A member can add
+// addKey handles POST /v1/persons/{name}/keys. An owner can add a key to any person. A member can add
 // keys only to themselves.
 func (a *API) addKey(c *call, req wire.KeyRequest) error {
 	key, err := login.ParseKey(req.PublicKey)

@@ -44,7 +44,7 @@ func (a *API) engine(c *call) (*rotation.Engine, error) {
 	return nil, &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
 }
 
-// rotation is GET /v1/rotations/{kind}.
+// rotation handles GET /v1/rotations/{kind}.
 func (a *API) rotation(c *call) error {
 	e, err := a.engine(c)
 	if err != nil {
@@ -60,7 +60,7 @@ func (a *API) rotation(c *call) error {
 	return c.answerOr(a.rotationView(c.ctx(), e, s))
 }
 
-// steer is POST /v1/rotations/{kind}. Only owners and their tokens can use it.
+// steer handles POST /v1/rotations/{kind}. Only owners and their tokens can use it.
 func (a *API) steer(c *call) error {
 	if c.who.Role != wire.RoleOwner {
 		return errForbidden

@@ -11,7 +11,7 @@ type Who int
 
 const (
 	Public    Who = iota // anybody; the answer reveals nothing about the fleet
-	Machine              // a machine with a gate token; its credential is verified later, by the store
+	Machine              // a machine with a gate token; the store verifies its credential as it makes the change
 	Enrolling            // a machine with a gate token, but without a credential
 	Sleeper              // a machine, with or without a gate token, so that it can reconnect after missing a rotation
 	Person               // a login session

@@ -265,7 +265,8 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 }
 
 // InviteOwner creates an owner invitation, writes it to dir and revokes the previous one. If "alone" is true,
-// it also locks all other owners and removes this owner's existing keys (see store.Invitation).
+// it also locks all other owners and removes this owner's existing keys, sessions and tokens (see
+// store.Invitation).
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{

@@ -32,8 +32,8 @@
 //   - An attacker can also share the network of a machine. The machine polls every PollEvery. Its
 //     request is removed only if thousands of other requests arrive from that network between two of
 //     its polls. The attacker therefore needs about 750 requests per second.
-//   - A request that a person has viewed is never evicted, so it cannot disappear during approval. Viewing a
-//     request requires its code, so an attacker cannot protect many requests in this way.
+//   - A request that a person has viewed is not evicted before it expires, so it cannot disappear during
+//     approval. Viewing a request requires its code, so an attacker cannot protect many requests in this way.
 //
 // The table is the only thing that strangers can fill. A store limits how often it writes the table, and
 // no request waits for the disk.

@@ -25,7 +25,7 @@ type Lines struct {
 	turns         uint8
 }
 
-// turnsOfTwo is how many times checks must alternate between two agentd processes before Lines reports a clone.
+// turnsOfTwo is how many times checks must alternate between two lines before Lines reports a clone.
 // A single machine can cause two alternations, if a check sent before a restart arrives after it.
 const turnsOfTwo = 3
 

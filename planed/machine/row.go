@@ -386,7 +386,7 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 
 // Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
 type Rotated struct {
-	Standing identity.Standing // how the presented credential was classified before the request took effect
+	Standing identity.Standing // the credential's standing before the request; Next means that it is now Current
 	Staged   bool              // the digest or key was staged by this request
 	Changed  bool              // the row must be written
 }

@@ -2,8 +2,8 @@
 //
 // # Invariants
 //
-//   - A check never waits for a notification. A separate goroutine polls the store in rounds, and holds no
-//     store lock while the operator's program runs.
+//   - A check never waits for a notification. The code for checks does not call this package. One goroutine
+//     polls the store in rounds, and holds no store lock while the operator's program runs.
 //   - Each state is reported once. A round compares the conditions of all machines with those already reported,
 //     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.

@@ -444,7 +444,7 @@ type Facts struct {
 	Ready  bool      // every live replica accepts both values
 	Behind int       // machines not yet on the target version, apart from excluded ones
 	Last   time.Time // when the retiring value was last used, if ever; ignores excluded machines and paths
-	Since  time.Time // when the store began tracking uses of the retiring value
+	Since  time.Time // when the store began tracking uses; earlier uses are unknown
 	Flat   time.Duration
 	Missed []string // machines and API paths that still use the old value; at most MaxNamed
 	Proved bool     // every live replica has verified that it refuses the retired value

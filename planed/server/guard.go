@@ -129,7 +129,7 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		return cmp.Compare(a.since.Load(), b.since.Load())
 	})
-	// Spare the most recent connections from the CLI and browsers, up to a sixteenth of the limit (R19).
+	// Spare the most recent connections that seem to come from people, up to a sixteenth of the limit (R19).
 	for i, spare := len(all)-1, g.most/16; i >= 0 && spare > 0; i-- {
 		if d := all[i]; d.person.Load() && d.kib <= longHeaders {
 			all[i], spare = nil, spare-d.weight()

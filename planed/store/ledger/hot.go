@@ -115,7 +115,7 @@ func (h *Hot) refused(standing identity.Standing, at time.Time) Trace {
 	case identity.Barred:
 		h.barred = milli(at)
 	}
-	return Trace{Heard: standing == identity.Revoked} // keeps the tombstone from expiring
+	return Trace{Heard: standing == identity.Revoked} // keeps the tombstone while the deleted machine sends checks
 }
 
 // pay charges an authenticated request to the machine's rate limit.

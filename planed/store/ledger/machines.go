@@ -118,7 +118,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	decide func(*machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
 	type outcome struct {
 		did     store.Certified
-		refused error // unlike an error, a refusal does not roll back the transaction
+		refused error // does not roll back the transaction, so the use of the credential is still recorded
 	}
 	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)

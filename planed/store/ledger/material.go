@@ -103,8 +103,8 @@ func (s *Ledger) RotationState(ctx context.Context, kind string) (st rotation.St
 	return st, err
 }
 
-// Steer changes the rotation state for one kind of material. It resets the use counts whenever the retiring
-// version changes.
+// Steer changes the rotation state for one kind of material. It resets the use counts if a different version
+// starts to retire.
 func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, f func(*rotation.State) ([]audit.Event, error)) (rotation.State, error) {
 	return doFor(ctx, s, func(t *tx) (st rotation.State, err error) {
 		if err := t.live(session); err != nil {
@@ -136,7 +136,7 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 // Material verifies the credential of a machine that fetches material.
 func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (identity.Standing, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
-	// has been used before.
+	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
 	if standing, done, err := s.authenticate(ctx, id, presented, now, gap); done || err != nil {
 		return standing, err
 	}

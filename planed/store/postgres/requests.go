@@ -19,7 +19,8 @@ func requestValues(w *enroll.Waiting) args {
 }
 
 // networks maps each client network to a random label, so that nothing derived from an IP address reaches the
-// database (R18). The map stays small because approval requests are rate-limited.
+// database (R18). The map is bounded because approval requests are rate-limited and it is cleared every
+// enroll.Life.
 type networks struct {
 	sync.Mutex
 	labels map[enroll.Network]enroll.Network
