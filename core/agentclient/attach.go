@@ -76,7 +76,7 @@ var ErrDetached = errors.New("detached; the session goes on")
 var ErrOutput = errors.New("cannot write output")
 
 // CodeInputLost is the error code that Run returns if it takes over from another client process and some of
-// the input read by that process never reached the session.
+// the input read by that process neither reached the session nor is in Attachment.Unsent.
 const CodeInputLost = "input_forgotten"
 
 // These errors report a signal that arrived while there was no connection to the session. Such a

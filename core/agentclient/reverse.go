@@ -99,7 +99,8 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 	}
 }
 
-// Accept returns the next incoming connection. Canceling ctx does not close the returned connection.
+// Accept returns one connection that is already waiting at the listener. Canceling ctx does not close the
+// returned connection.
 func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
 	conn, _, err := l.client.connect(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
 	return conn, err

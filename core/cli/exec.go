@@ -204,7 +204,7 @@ func unread(err error) bool {
 
 // endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
 // that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE. Many programs ignore SIGPIPE and
-// rely on a write error, which a remote command never gets.
+// rely on a write error, but the remote command's writes still succeed.
 func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
 	defer cancel()

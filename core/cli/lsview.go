@@ -67,7 +67,7 @@ func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
 
 // link returns a machine's link, or a zero Link if the machine has none.
 func (v listView) link(id string) operator.Link {
-	links, _ := v.links() // only -o wide needs the links, and listViewOf has already reported any error
+	links, _ := v.links() // an error matters only for -o wide, where listViewOf has already reported it
 	return links[id]
 }
 

@@ -59,8 +59,8 @@ func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; use the IDs to tell them apart, or run fleet rename, or if that machine is gone: fleet delete %s", n, clean(n.ID))
 }
 
-// KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links only add
-// detail to a warning.
+// KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links are optional.
+// They add detail to a warning and help to recognize a reinstall.
 func KnownLinks(p *operator.Plane) []operator.Link {
 	links, _ := p.Links()
 	return links

@@ -161,7 +161,7 @@ func outcome(m wire.Machine, status string, asked *wire.Time, words, detail stri
 }
 
 // hindered returns the blocker that prevents the machine from rotating its credential. It returns nil if there
-// is none, or if the machine has not checked in recently.
+// is none, or if the machine is not present.
 func hindered(m wire.Machine) *wire.Blocker {
 	i := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool {
 		return b.Code == "credential_unwritable" || b.Code == "certificate_unusable"

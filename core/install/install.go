@@ -301,8 +301,8 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 	return true, a.Machine + " (already admitted)", r.refuseClone(ctx)
 }
 
-// credentialLost returns the error for an admitted machine whose credential is gone. The installer does not
-// repair this automatically.
+// credentialLost returns the error for an admitted machine that no longer has a working credential. The
+// installer does not repair this automatically.
 func (r *run) credentialLost() error {
 	return fault.New(fault.Refused, "credential_lost",
 		"%s is admitted as %s, but the machine no longer has its working credential", r.o.Host, r.admitted.Machine).

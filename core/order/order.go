@@ -147,7 +147,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 	return &Key{id}, nil
 }
 
-// Secret returns the private key in text form, for storage.
+// Secret returns the private key in text form, for storage in a private file.
 func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
 
 // Recipient returns the public half of the key, which belongs in Address.Recipient.

@@ -17,7 +17,7 @@ const (
 // MaxCheckBody limits the body of a check, in bytes.
 const MaxCheckBody = 64 << 10
 
-// MaxInterval is the longest check interval that the plane can assign to a machine (R9).
+// MaxInterval is the longest check interval that a machine accepts from the plane (R9).
 const MaxInterval = time.Hour
 
 // MaxAnswer limits every answer that a machine reads from the plane, in bytes.

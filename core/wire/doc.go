@@ -17,6 +17,6 @@
 //   - A Message, Detail, Hint, Remedy or Error text is for people. Programs
 //     compare codes only.
 //
-// The package imports only the standard library, and avoids its networking packages to keep the helper binaries
-// small.
+// The package imports only the standard library, and avoids the packages that open sockets to keep the helper
+// binaries small.
 package wire

@@ -17,8 +17,8 @@ const (
 
 // Headers and trailers of uploads and downloads.
 const (
-	// HeaderSHA256 is an HTTP trailer on uploads and downloads. It holds the hex-encoded SHA-256 of the
-	// content. If it is missing, the transfer was cut short.
+	// HeaderSHA256 is an HTTP trailer on uploads and downloads. It holds the hex-encoded SHA-256 of the bytes
+	// that were sent, which may be only part of the file. If it is missing, the transfer was cut short.
 	HeaderSHA256 = "Fleet-Sha256"
 	// HeaderFile describes the downloaded file. Its value is a FileInfo as query-escaped JSON.
 	HeaderFile = "Fleet-File"

@@ -105,7 +105,8 @@ type Overview struct {
 	// FailedOrders is the number of orders that failed in the last 24 hours, capped at MaxPage. It includes
 	// only orders that the caller may see.
 	FailedOrders int `json:"failed_orders"`
-	// Stragglers holds, for each kind of material being rotated, how many machines still use the old version.
+	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
+	// Machines listed in MaterialRotation.Leave are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed

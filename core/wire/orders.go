@@ -188,5 +188,5 @@ type OrderReport struct {
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
-	LeaseS float64 `json:"lease_s"` // seconds within which the machine must renew its claim; 0 if no more reports are expected
+	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
 }

@@ -41,9 +41,9 @@ type Statement struct {
 }
 
 // HighestVersion returns the highest Statement version that may be signed at time t: the number of minutes
-// since 1970. Without a cap, a compromised plane could trick a person into signing the largest possible
-// version, which no later statement could supersede. Because the cap keeps rising, a higher version is always
-// available a minute later.
+// since 1970. The plane chooses the versions, so without a cap a compromised plane could trick a person into
+// signing the largest possible version, which no later statement could supersede. Because the cap keeps rising,
+// a higher version is always available a minute later.
 func HighestVersion(t time.Time) int64 { return t.Unix() / 60 }
 
 // Value returns the new URL, or the new roots in PEM.

@@ -28,8 +28,8 @@ const (
 	// after the next WatchReady. A client that set the "initial" parameter must rebuild its file list from
 	// the WatchExists events that follow.
 	WatchOverflow = "overflow"
-	// WatchUnwatched means that the agent cannot watch the directory in WatchEvent.Path. WatchEvent.Reason says
-	// why.
+	// WatchUnwatched means that the agent does not report changes below the directory in WatchEvent.Path.
+	// WatchEvent.Reason says why.
 	WatchUnwatched = "unwatched"
 	// WatchEnded is the last event. WatchEvent.Error says why the watch ended.
 	WatchEnded = "ended"

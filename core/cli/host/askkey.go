@@ -12,8 +12,8 @@ import (
 )
 
 // askHostKey returns a function that asks the person to confirm a host key. The prompt shows the key and any
-// matching known_hosts entry or host certificate. As in ssh, the person must answer "yes" or enter the key's
-// fingerprint (R2).
+// evidence for or against it, such as a known_hosts entry. As in ssh, the person must answer "yes" or enter the
+// key's fingerprint (R2).
 func askHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
 		what := ""

@@ -40,8 +40,9 @@ type replacer struct {
 	ask    question        // nil if fleet must not prompt
 }
 
-// settle resolves name clashes between the new machine m and existing machines. If m is a reinstall of an existing
-// machine, settle deletes the old record with the person's consent. Other clashes only produce a note.
+// settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
+// of an existing machine, settle deletes the old record with the person's consent. Other clashes only produce a
+// note.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range cli.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := precedes(old, m, o)

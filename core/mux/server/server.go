@@ -64,8 +64,8 @@ type Config struct {
 	// cannot be removed now, for example because another server is starting at the same path. Retire can be
 	// nil.
 	Retire func() bool
-	// Reachable reports whether the socket path still leads to this server. If not, the server stops accepting
-	// clients. Reachable can be nil.
+	// Reachable reports whether the socket path still leads to this server. If not, the server retires: it stops
+	// accepting clients and exits after the last one. Reachable can be nil.
 	Reachable func() bool
 }
 
@@ -250,7 +250,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		return
 	}
 	c.SetDeadline(time.Time{})
-	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun is declined instead; its fallback, fleet-front, then replaces this server
+	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun from a newer fleet is only declined; fleet-front then replaces this server
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}

@@ -51,7 +51,7 @@ func (g *agent) upkeep(runs string) {
 			},
 			Busy: func() func() {
 				g.sharedConn.hold(1)
-				s.enter(1) // count as a client, so that the server does not exit during the update
+				s.enter(1) // count as a client, so that a retired server waits for the update
 				return func() {
 					s.enter(-1)
 					g.sharedConn.hold(-1)

@@ -277,8 +277,8 @@ func known(ctx context.Context, c *command.Call) ([]operator.Link, error) {
 
 func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
 
-// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names
-// are resolved by the plane, because the locally stored name may be outdated.
+// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
+// checked with the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
 	links, err := known(ctx, c)
 	if err != nil {

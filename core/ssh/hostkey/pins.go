@@ -1,6 +1,6 @@
 // Package hostkey decides whether a server's host key is the one that a person confirmed. It stores the
-// person's pins. Matching lines in OpenSSH's known_hosts files help the person decide, but a key is never
-// trusted on that basis alone.
+// person's pins. Matching lines in OpenSSH's known_hosts files help the person decide, but they confirm a key
+// only if the person asks for that with --trust.
 //
 // A pin belongs to one host, port and jump chain, and has the key's type and the key.
 // The SSH client offers only algorithms that fit the pin. A key of another type on the

@@ -115,8 +115,8 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 	return out, args, nil
 }
 
-// jumps splits a ProxyJump value into hosts and expands its tokens. Tokens such as %h refer to the destination,
-// not to the jump hosts.
+// jumps splits a ProxyJump value into hosts and expands its tokens. Tokens such as %h refer to the host whose
+// configuration contains the ProxyJump, which may itself be a jump host.
 func (p *expander) jumps(value string) ([]string, error) {
 	if p == nil {
 		return nil, noSSH("cannot resolve a ProxyJump", ErrNoSSH)

@@ -279,7 +279,7 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 	return c, nil
 }
 
-// asDump formats c as ssh -G would print it. It is used when ssh is not available.
+// asDump formats the values that are known without ssh as ssh -G would print them.
 func (c *Config) asDump() dump {
 	var b strings.Builder
 	line := func(keyword, value string) { fmt.Fprintf(&b, "%s %s\n", keyword, value) }
