@@ -3,7 +3,8 @@
 //
 //	go run ./contrib/testrun [FLAGS OF GO TEST] PACKAGE...
 //
-// It prints the line of each package, and the output of the tests that failed.
+// It prints the line of each package, the output of the tests that failed, and the names of the
+// tests that took over a minute.
 package main
 
 import (
@@ -42,6 +43,7 @@ func main() {
 // event is a line of the output of `go test -json`; see `go doc test2json`.
 type event struct {
 	Action, Package, Test, Output string
+	Elapsed                       float64 // seconds
 }
 
 type run struct {
@@ -91,6 +93,9 @@ func (r *run) take(e event) {
 		}
 		delete(r.said, key)
 	case "pass":
+		if e.Test != "" && e.Elapsed > 60 {
+			fmt.Fprintf(r.out, "slow: %s took %.0f s\n", e.Test, e.Elapsed)
+		}
 		delete(r.said, key)
 	}
 }

@@ -14,14 +14,14 @@ func TestSummaryNamesSkippedTestsAndReasons(t *testing.T) {
 {"Action":"output","Package":"p","Test":"TestB","Output":"    b_test.go:9: got 1, want 2\n"}
 {"Action":"fail","Package":"p","Test":"TestB"}
 {"Action":"output","Package":"p","Test":"TestC","Output":"    c_test.go:1: talk\n"}
-{"Action":"pass","Package":"p","Test":"TestC"}
+{"Action":"pass","Package":"p","Test":"TestC","Elapsed":61.2}
 {"Action":"output","Package":"p","Output":"FAIL\tp\t0.1s\n"}
 `))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.summary()
-	want := "    b_test.go:9: got 1, want 2\nFAIL\tp\t0.1s\nskipped: no sshd (package openssh-server): TestA\n"
+	want := "    b_test.go:9: got 1, want 2\nslow: TestC took 61 s\nFAIL\tp\t0.1s\nskipped: no sshd (package openssh-server): TestA\n"
 	if out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
