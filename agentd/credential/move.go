@@ -86,8 +86,8 @@ func (p *Plane) Version(kind string) int64 {
 	return p.TrustVersion
 }
 
-// `has` reports whether p already contains the URL or root certificates that st specifies. Extra roots in p are
-// allowed, because an install may have stored retired roots too. Applying the statement removes those.
+// `has` reports whether p already contains the URL or root certificates of the statement st. It ignores extra
+// roots in p, such as retired ones that an install stored. Applying st removes the extra roots.
 func (p *Plane) has(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)

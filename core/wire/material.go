@@ -91,7 +91,7 @@ type MaterialRotation struct {
 	// signs.
 	Next      int64    `json:"next,omitempty"`       // the version that the next Statement must have
 	Planes    []string `json:"planes,omitempty"`     // the value of Statement.Planes that the next Statement must have
-	Value     string   `json:"value,omitempty"`      // the plane's own URL or root certificates, which change at the end of a rotation
+	Value     string   `json:"value,omitempty"`      // the plane's URL or root certificates; during a rotation, this is still the old value
 	FromValue string   `json:"from_value,omitempty"` // the URL or root certificates before the rotation
 	ToValue   string   `json:"to_value,omitempty"`   // the URL or root certificates after the rotation
 

@@ -4,7 +4,7 @@ package wire
 // that was made for one purpose cannot be used for another (R37).
 const (
 	NamespaceLogin    = "fleet-login@v1"    // for a LoginMessage: a person logs in
-	NamespaceAdmit    = "fleet-admit@v1"    // for an AdmitMessage: a person admits a machine and touches a security key
+	NamespaceAdmit    = "fleet-admit@v1"    // for an AdmitMessage: a person touches a security key to admit a machine
 	NamespaceChange   = "fleet-change@v1"   // for a ChangeMessage: a person changes access rights (R8)
 	NamespaceArtifact = "fleet-artifact@v1" // for the manifest of an artifact
 	NamespaceMaterial = "fleet-material@v1" // for a Statement

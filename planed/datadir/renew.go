@@ -45,7 +45,7 @@ type Renewal struct {
 func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*Renewal, error) {
 	pub, ok := rootKey.Public().(*ecdsa.PublicKey)
 	if !ok || !pub.Equal(root.PublicKey) {
-		return nil, errors.New("the key does not belong to the root")
+		return nil, errors.New("the private key does not match the root certificate")
 	}
 	r := &Renewal{}
 	if uri == "" {

@@ -74,12 +74,11 @@ func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
 	// A last check far in the future means that the clock was set back. One that is only slightly ahead comes
 	// from a concurrent request.
 	future := last.After(now.Add(p.Silence()))
-	// If e.Alive is zero, it is unknown when the plane went down. Start the absence timeout from the plane's
-	// startup.
 	switch {
 	case !future && !last.Before(e.Opened):
 		return last
 	case e.Alive.IsZero() || e.Alive.Sub(last) <= p.Silence():
+		// The machine was present when the plane went down, or the time of the outage is unknown.
 		return e.Opened
 	case future:
 		return e.Opened.Add(-p.Silence()) // the machine was already silent when the clock was set back

@@ -254,7 +254,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 
 func (m *move) unfence(ctx context.Context) error {
 	elsewhere := refuse("the plane has left this database, but did not move to %s", m.Dir).
-		WithHint("use the data directory in which planed migrate --to or planed restore ran")
+		WithHint("use the same data directory as in the earlier migration or restore")
 	file, err := openFile(ctx, m.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return elsewhere

@@ -20,8 +20,8 @@ type loader struct {
 	commit uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
-	// pages holds the machines' last-check times. Until the finish method loads them, it holds a fallback: the
-	// issue time of each machine's credential, if that credential has been used.
+	// pages holds one time per machine. At first, this is the issue time of the machine's credential, if the
+	// credential has been used. The finish method replaces it with the time of the last check.
 	pages []*page
 	used  slotSet
 	err   error // the first error from decoding a row
