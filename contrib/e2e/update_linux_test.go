@@ -169,7 +169,13 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	if p := w.sh(h, "dana", "readlink "+dataGlob+"/current "+dataGlob+"/previous"); strings.Contains(p, bad.id) {
 		t.Errorf("a link still names the broken version:\n%s", p)
 	}
-	w.must("fleet", "rollback", "box")
+	var back wire.Install
+	if err := json.Unmarshal([]byte(w.must("fleet", "rollback", "box", "--json")), &back); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(fmt.Sprint(back.Steps), "v2-next") || back.Artifact.Version != "v2-next" {
+		t.Errorf("the rollback does not name the version: %+v, %+v", back.Steps, back.Artifact)
+	}
 	w.runs("box", "v2-next")
 	w.must("fleet", "update", "box")
 	w.runs("box", was)

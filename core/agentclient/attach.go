@@ -2,6 +2,7 @@ package agentclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ type Size struct{ Rows, Cols uint16 }
 
 // Attachment holds the streams, options and callbacks for attaching to a session. Every field is optional.
 type Attachment struct {
+	Machine string    // the name of the machine, for hints
 	Stdin   io.Reader // the command's input; EOF or any read error except ErrDetached closes it
 	Stdout  io.Writer
 	Stderr  io.Writer
@@ -140,7 +142,7 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 			f.back.restart()
 		case time.Now().After(f.back.deadline):
 			return id, nil, fault.New(fault.Unreachable, "connection_lost", "cannot find out whether session %s started: %w", id, err).
-				WithHint("to see whether the session exists, run: fleet sessions MACHINE")
+				WithHint("to see whether the session exists, run: fleet sessions %s", cmp.Or(f.Machine, "MACHINE"))
 		}
 		if why := err.Error(); why != said {
 			said = why
@@ -300,7 +302,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		case errors.As(err, &final):
 			return nil, f.at, final.err
 		case f.back.patience < 0:
-			return nil, f.at, lost(id, err)
+			return nil, f.at, f.connectionLost(id, err)
 		}
 		f.connected(false)
 		f.notice("connection lost (" + err.Error() + "), reconnecting")
@@ -309,7 +311,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		case !useless:
 			f.back.restart()
 		case time.Now().After(f.back.deadline):
-			return nil, f.at, lost(id, err)
+			return nil, f.at, f.connectionLost(id, err)
 		}
 		apart, settled := f.apart(ctx, nil)
 		if useless {
@@ -332,9 +334,9 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 	}
 }
 
-func lost(id string, err error) error {
+func (f *follower) connectionLost(id string, err error) error {
 	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to session %s: %w", id, err).
-		WithHint("the session goes on; to see the rest of its output, run: fleet attach MACHINE %s", id)
+		WithHint("the session goes on; to see the rest of its output, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), id)
 }
 
 // reopen reconnects to the session, retrying until the deadline. It notifies the user whenever the cause of
@@ -349,7 +351,7 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 		case isMissing(err):
 			return nil, err
 		case time.Now().After(f.back.deadline):
-			return nil, lost(id, err)
+			return nil, f.connectionLost(id, err)
 		}
 		if why := err.Error(); why != said && ctx.Err() == nil {
 			said = why

@@ -92,7 +92,8 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Mac
 		ids[i] = m.ID
 	}
 	if err := p.RemoveLinks(ctx, ids); err != nil {
-		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).WithHint("fleet host unlink MACHINE")
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
+			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}
 	return nil
 }

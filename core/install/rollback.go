@@ -1,10 +1,12 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh"
@@ -39,7 +41,7 @@ func (e *Env) Rollback(ctx context.Context, l operator.Link) (*wire.Install, err
 		}
 		return doc, r.makeCurrent(ctx, r.found.current)
 	}
-	var id string
+	var id, version string
 	err = r.step(ctx, "verify", func(ctx context.Context) (bool, string, error) {
 		b, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data}, Body: `
 p=$(readlink "$1/previous") || { echo "the machine has no former version" >&2; exit 1; }
@@ -59,23 +61,27 @@ sed -n 's/^ *"path": "\(.*\)",*$/p \1/p; s/^ *"sha256": "\(.*\)",*$/h \1/p' mani
   case $k in p) n=$v;; h) [ -n "$n" ] && printf '%s  %s\n' "$v" "$n"; n=;; esac
 done > .sums.$$
 check_sums < .sums.$$; r=$?; rm -f .sums.$$
-[ $r = 0 ] || { echo "the former version was altered" >&2; exit 1; }`})
+[ $r = 0 ] || { echo "the former version was altered" >&2; exit 1; }
+cat manifest.json`})
 		if err != nil {
 			return false, "", err
 		}
 		if res.Exit != 0 {
 			return false, "", fault.New(fault.Refused, "artifact_altered", "%w", res.Err())
 		}
+		if m, err := artifact.ParseManifest(res.Stdout); err == nil {
+			version = m.Version
+		}
 		r.former = r.found.current
 		if r.agentDown { // a trial run needs a running agentd, so switch versions directly
-			return false, id, setCurrent(ctx, r.remote, r.dirs.Data, id)
+			return false, cmp.Or(version, id), setCurrent(ctx, r.remote, r.dirs.Data, id)
 		}
-		return false, id, nil
+		return false, cmp.Or(version, id), nil
 	})
 	if err != nil {
 		return doc, err
 	}
-	doc.Artifact = &wire.InstallArtifact{SHA256: id}
+	doc.Artifact = &wire.InstallArtifact{Version: version, SHA256: id}
 	// Exclude the current version from automatic updates before switching, because the machine completes the
 	// rollback even if this process dies.
 	r.setHeld(ctx, r.former)

@@ -106,7 +106,7 @@ func onMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, 
 		if err != nil {
 			return fanout.Outcome{Document: doc}, err
 		}
-		if a := doc.Artifact; a != nil && a.Version == "" { // a rollback does not report the version, so ask the plane
+		if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
 			if m, err := client.Machine(ctx, o.ID); err == nil {
 				a.Version = m.Agent.Version
 			}

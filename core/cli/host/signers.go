@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -119,7 +120,7 @@ func signersToAdd(c *command.Call) ([]byte, error) {
 func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {
 	keys := c.StringSlice("key")
 	if len(keys) == 0 {
-		return fault.Usagef("--key is missing").WithHint("fleet signers ls MACHINE lists the fingerprints")
+		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
 	}
 	for _, k := range keys {
 		if err := hostkey.CheckFingerprint(k); err != nil {

@@ -153,6 +153,15 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 	}
 }
 
+func TestDiskWarningNamesBothLimits(t *testing.T) {
+	m := healthy()
+	m.fs.BytesFree = 996 << 20
+	found, err := Probe{}.Probe(t.Context(), m)
+	if err != nil || len(found) != 1 || !strings.Contains(found[0].Detail, "warnings start below "+size(1<<30)+", and work stops below 256 MiB") {
+		t.Errorf("got %+v, %v", found, err)
+	}
+}
+
 // TestFindsCrontabLineOfPlainManager checks that the probe recognizes the line that
 // the plugin plain writes.
 func TestFindsCrontabLineOfPlainManager(t *testing.T) { // R30
