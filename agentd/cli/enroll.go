@@ -112,7 +112,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	if err != nil {
 		return err
 	}
-	if err := e.locate(); err != nil {
+	if err := e.findDirs(); err != nil {
 		return err
 	}
 	bundle, err := e.bundle()

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// locate finds the directories of the installation.
-func (e *enrolling) locate() error {
+// findDirs finds the directories of the installation.
+func (e *enrolling) findDirs() error {
 	e.scope = place.User
 	if e.account.UID == 0 {
 		e.scope = place.System // root's user-scope services might run only while root is logged in

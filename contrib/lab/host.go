@@ -50,7 +50,6 @@ const rebootStatus = 133
 const (
 	signalPowerOff = syscall.Signal(34 + 4)
 	signalReboot   = syscall.Signal(34 + 5)
-	signalHalt     = syscall.Signal(34 + 14)
 )
 
 // Host creates a host, boots it and waits until accounts can log in.
@@ -223,9 +222,6 @@ func (h *Host) Reboot(ctx context.Context) error {
 
 // PowerOff shuts the host down cleanly and waits until it is off.
 func (h *Host) PowerOff(ctx context.Context) error { return h.stop(ctx, signalPowerOff) }
-
-// PowerOffNow powers the host off without stopping its services.
-func (h *Host) PowerOffNow(ctx context.Context) error { return h.stop(ctx, signalHalt) }
 
 // PowerCut kills all processes of the host at once. Written files are kept, even if they
 // were not synced.

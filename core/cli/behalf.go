@@ -24,7 +24,7 @@ import (
 // quick). Until Begin succeeds, fleet-host must not start a session or change anything. If
 // fleet-host ends after Begin, the client can continue the command by itself.
 type Behalf interface {
-	Host
+	Connector
 	// Connected reports whether fleet-host has an open SSH connection to the host with this alias.
 	Connected(alias string) bool
 	// Begin is called just before the session starts. "input" says whether the command reads standard input.

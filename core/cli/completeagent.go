@@ -51,11 +51,11 @@ func ifConnected(ctx context.Context, c *command.Call, machine string, ask func(
 	ask(a)
 }
 
-// withoutRoute is a Host that withholds the SSH configuration, so fleet-host cannot open a new connection.
-type withoutRoute struct{ Host }
+// withoutRoute is a Connector that withholds the SSH configuration, so fleet-host cannot open a new connection.
+type withoutRoute struct{ Connector }
 
 func (w withoutRoute) Do(ctx context.Context, h mux.Hello, _ mux.Route) (net.Conn, *mux.Answer, error) {
-	return w.Host.Do(ctx, h, nil)
+	return w.Connector.Do(ctx, h, nil)
 }
 
 func completeSessions(ctx context.Context, c *command.Call) (found []command.Candidate) {

@@ -201,10 +201,10 @@ func refused(err error) error {
 	return nil
 }
 
-// carrier is a Target that can delegate a copy attempt to fleet-host. Because fleet-host owns the SSH
+// copyDelegator is a Target that can delegate a copy attempt to fleet-host. Because fleet-host owns the SSH
 // connection, the data then bypasses this process.
-type carrier interface {
-	Carry(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error)
+type copyDelegator interface {
+	DelegateCopy(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error)
 }
 
 // attempt tries the copy once. The result "begun" reports whether the machines were reached.
@@ -237,8 +237,8 @@ func (r *copyRun) attempt(ctx context.Context, again bool) (_ tree.Result, begun
 	}
 	var o agentclient.CopyOutcome
 	var done bool
-	if by, ok := far.target.(carrier); ok {
-		o, done, err = by.Carry(ctx, c)
+	if by, ok := far.target.(copyDelegator); ok {
+		o, done, err = by.DelegateCopy(ctx, c)
 	}
 	if !done {
 		o, err = c.Run(ctx, far.client)

@@ -13,15 +13,15 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// cutCarrier ends each attempt of a copy after one minute with an error. reaches() returns how many
+// cutCopy ends each attempt of a copy after one minute with an error. reaches() returns how many
 // bytes the attempt has copied by then.
-type cutCarrier struct {
+type cutCopy struct {
 	fakeTarget
 	attempts int
 	reaches  func(attempt int) int64
 }
 
-func (c *cutCarrier) Carry(_ context.Context, p agentclient.Copy) (agentclient.CopyOutcome, bool, error) {
+func (c *cutCopy) DelegateCopy(_ context.Context, p agentclient.Copy) (agentclient.CopyOutcome, bool, error) {
 	c.attempts++
 	time.Sleep(time.Minute)
 	p.Progress(0, c.reaches(c.attempts))
@@ -45,7 +45,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				way := &cutCarrier{reaches: x.reaches}
+				way := &cutCopy{reaches: x.reaches}
 				r := &copyRun{call: &command.Call{Context: flags(t), Stderr: command.NewText(io.Discard)}, show: &copyProgress{},
 					src: &copyPlace{machine: "box", copyAgent: copyAgent{target: way}}, dst: &copyPlace{path: t.TempDir()}}
 				_, err := r.attempts(t.Context())

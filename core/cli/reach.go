@@ -46,13 +46,13 @@ type server struct {
 	users int
 }
 
-// Host is the part of fleet-host that opens streams to agents.
-type Host interface {
+// Connector is the part of fleet-host that opens streams to agents.
+type Connector interface {
 	Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error)
 }
 
 // take acquires a reference to fleet-host, and connects to it on first use.
-func (s *server) take(ctx context.Context, c *command.Call) (Host, error) {
+func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.own != nil {
@@ -140,7 +140,7 @@ func sayConfigured(c *command.Call, route *sshconfig.Chain) {
 // linked is a Target that connects to a machine over its SSH link.
 type linked struct {
 	server   *server
-	host     Host
+	host     Connector
 	m        fanout.Machine
 	hello    mux.Hello
 	route    *sshconfig.Chain
@@ -211,8 +211,8 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return secret.Of(a.Token), nil
 }
 
-// Carry delegates one copy attempt to fleet-host, which owns the connection to the machine.
-func (t *linked) Carry(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error) {
+// DelegateCopy delegates one copy attempt to fleet-host, which owns the connection to the machine.
+func (t *linked) DelegateCopy(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error) {
 	h := t.hello
 	h.Op = mux.OpCopy
 	conn, a, err := t.do(ctx, h)

@@ -54,7 +54,7 @@ func (r *run) find(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.scope, err = locate(ctx, r.conn, places.dirs, r.link, r.o.Scope); err != nil {
+	if r.scope, err = findScope(ctx, r.conn, places.dirs, r.link, r.o.Scope); err != nil {
 		return err
 	}
 	if r.scope == "" {

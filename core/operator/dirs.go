@@ -138,15 +138,6 @@ func (d Dirs) owned(dir string) error {
 	return nil
 }
 
-// RuntimeFile returns the path of the named file in the runtime directory.
-func (d Dirs) RuntimeFile(name string) (string, error) {
-	dir, err := d.Runtime()
-	if err != nil {
-		return "", err
-	}
-	return filepath.Join(dir, name), nil
-}
-
 // Exists reports whether the path exists. It does not follow a symbolic link.
 func Exists(path string) bool {
 	_, err := os.Lstat(path)

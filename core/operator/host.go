@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Host is a resolved HOST argument.
-type Host struct {
+// HostArgument is a resolved HOST argument.
+type HostArgument struct {
 	Destination string
 	Flags       sshconfig.Flags
 	Scope       string // the scope of the machine's service, if the argument names a machine
@@ -21,8 +21,8 @@ type Host struct {
 // name or ID of a linked machine, the result comes from that machine's link. There are two exceptions, in
 // which the argument remains an SSH destination: the SSH configuration has a host with that name, or an ssh
 // flag other than -i is given.
-func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (Host, error) {
-	typed, route := Host{Destination: word, Flags: flags}, flags
+func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig.Flags) (HostArgument, error) {
+	typed, route := HostArgument{Destination: word, Flags: flags}, flags
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
 		return typed, nil
 	}
@@ -44,7 +44,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if ambiguous != nil {
 		return typed, fault.Of(ambiguous).WithHint("use the ID of a machine, or ssh://%s for the host with this name", word)
 	}
-	h := Host{Destination: l.Host, Scope: l.Scope}
+	h := HostArgument{Destination: l.Host, Scope: l.Scope}
 	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
 		return typed, err
 	}

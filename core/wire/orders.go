@@ -60,7 +60,6 @@ const (
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
 	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; also used for cancelled orders
 	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderAhead in the future
-	OrderWorkspaceFailed  = CodeWorkspaceFailed
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
 	OrderJournalLost = "journal_lost"

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -18,10 +19,10 @@ import (
 // connection. If `detached` is true, the connection works without the plugin, as direct TCP connections do.
 // Otherwise the plugin must run until the connection is closed.
 func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn, detached bool, err error) {
-	socket := filepath.Join(t.dir.path, "h"+rand.Text()[:8])
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})
+	path := filepath.Join(t.dir.path, "h"+rand.Text()[:8])
+	l, err := socket.ListenPrivate(path)
 	if err != nil {
-		return nil, false, fmt.Errorf("cannot listen for the transport's connection: %w", err)
+		return nil, false, fmt.Errorf("cannot receive the transport's connection: %w", err)
 	}
 	defer l.Close() // Close removes the socket too
 
@@ -34,7 +35,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		conn, err := takeOver(l)
 		got <- taken{conn, err}
 	}()
-	_, detached, err = sdk.RemoteDial(ctx, t, target, socket)
+	_, detached, err = sdk.RemoteDial(ctx, t, target, path)
 	if err == nil {
 		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
 		_ = l.SetDeadline(time.Now().Add(time.Second))

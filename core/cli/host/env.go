@@ -172,6 +172,6 @@ func (e *env) plane() (*operator.Plane, *planeclient.Client, error) { return ope
 func (e *env) sshFlags() sshconfig.Flags { return operator.SSHOptions(e.call) }
 
 // findHost interprets a HOST argument, which can be the name of a machine.
-func (e *env) findHost(ctx context.Context, word string) (operator.Host, error) {
+func (e *env) findHost(ctx context.Context, word string) (operator.HostArgument, error) {
 	return operator.FindHost(ctx, e.call, word, e.sshFlags())
 }

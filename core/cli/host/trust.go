@@ -75,7 +75,7 @@ func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 }
 
 // placeOf returns the lookup key for a destination's pinned host key.
-func (e *env) placeOf(ctx context.Context, h operator.Host) (hostkey.Place, error) {
+func (e *env) placeOf(ctx context.Context, h operator.HostArgument) (hostkey.Place, error) {
 	way, err := e.resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Place{}, err
@@ -84,7 +84,7 @@ func (e *env) placeOf(ctx context.Context, h operator.Host) (hostkey.Place, erro
 	return places[len(places)-1], nil
 }
 
-func (e *env) trustHost(ctx context.Context, h operator.Host, by ssh.Confirmation) error {
+func (e *env) trustHost(ctx context.Context, h operator.HostArgument, by ssh.Confirmation) error {
 	connector := e.connector()
 	if e.call.Interactive() && !e.call.WantsJSON() {
 		connector.Ask = askHostKey(e.call)

@@ -37,10 +37,10 @@ for scope in system user; do
 done
 true`
 
-// locate returns the scope in which the linked machine is installed, or "" if the account has no installation.
+// findScope returns the scope in which the linked machine is installed, or "" if the account has no installation.
 // If l.Machine is empty, the account must have at most one installation. A non-empty `scope` argument
 // restricts the search to that scope.
-func locate(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
+func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l operator.Link, scope string) (string, error) {
 	all, err := listInstalled(ctx, c, places)
 	if err != nil {
 		return "", err
@@ -72,7 +72,7 @@ func parseInstalled(out string) []installed {
 	return all
 }
 
-// choose picks the installation that matches the link, and returns its scope (see locate). An installation
+// choose picks the installation that matches the link, and returns its scope (see findScope). An installation
 // without a credential has no machine ID, so it is matched by scope instead.
 func choose(all []installed, l operator.Link) (string, error) {
 	switch {
