@@ -3,7 +3,7 @@
 # their names first. The services in these packages are not started, neither now nor at
 # the next boot.
 #
-#   contrib/setup.sh demo|test|check [--list]
+#   contrib/setup.sh quick|demo|test|check [--list]
 #
 # Without root, it prints the apt-get command and fails. With FLEET_SETUP=no, or on a
 # system without apt-get, it does nothing. A program that needs a missing package then
@@ -24,10 +24,11 @@ root=no
 if [ "$(id -u)" = 0 ]; then root=yes; fi
 packages="$keys $sshd"
 case ${1:-} in
+quick) ;;
 demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
 test) packages="$packages $judges $packaging $database"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
 check) packages="$packages $judges $packaging $database $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-*) echo "usage: contrib/setup.sh demo|test|check [--list]" >&2; exit 2 ;;
+*) echo "usage: contrib/setup.sh quick|demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
 if [ "${FLEET_SETUP:-}" = no ] || ! command -v apt-get >/dev/null; then exit 0; fi

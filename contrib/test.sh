@@ -4,17 +4,18 @@
 # the reasons. RACE=1 enables the race detector.
 set -eu
 cd "$(dirname "$0")/.."
-contrib/setup.sh test
 # With the Makefile's flags, the tests and the programs that they build share compiled packages.
 export GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -ldflags=-s ${GOFLAGS:-}"
 race=
 if [ "${RACE:-}" = 1 ]; then race=-race; CGO_ENABLED=1; export CGO_ENABLED; fi
 if [ "${1:-}" = quick ]; then
+  contrib/setup.sh quick
   packages=$(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|clitest|core/ssh|planed/cli|planed/migrate|store/postgres|plugins/catalog)(/|$)')
   # shellcheck disable=SC2086 # one word per package
   exec go run ./contrib/testrun $race -vet=off -short -p 4 $packages
 fi
 echo "All tests take about 25 minutes on two cores. For a quick run of under two minutes, use: make test-quick"
+contrib/setup.sh test
 make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
