@@ -86,7 +86,7 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 
 func (b Build) pack(m *Manifest) ([]byte, error) {
 	var out bytes.Buffer
-	z, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
+	z, err := gzip.NewWriterLevel(&out, 7) // level 9 takes several times as long and saves little
 	if err != nil {
 		return nil, err
 	}
