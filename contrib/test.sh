@@ -20,7 +20,8 @@ make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
 # No result is reused, because go test does not notice changes in the programs that a test builds.
-# Many tests mostly wait, so four packages run at once, the longest ones first.
+# Many tests mostly wait, so four packages run at once, and those that wait longest start first.
 # shellcheck disable=SC2086 # one flag or none
 exec go run ./contrib/testrun $race -vet=off -count=1 -timeout 60m -p 4 \
-  ./contrib/e2e ./agentd/e2e ./contrib/swarm ./planed/store/postgres ./...
+  ./contrib/e2e ./agentd/e2e ./contrib/swarm ./contrib/wallclock ./contrib/replicas ./contrib/moving \
+  ./planed/... ./core/... ./plugins/... ./...
