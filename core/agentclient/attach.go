@@ -24,7 +24,7 @@ type Size struct{ Rows, Cols uint16 }
 
 // Attachment holds the streams, options and callbacks for attaching to a session. Every field is optional.
 type Attachment struct {
-	Machine string    // the name of the machine, for hints
+	Machine string    // the machine's name for hints, quoted for the shell
 	Stdin   io.Reader // the command's input; EOF or any read error except ErrDetached closes it
 	Stdout  io.Writer
 	Stderr  io.Writer

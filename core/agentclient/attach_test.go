@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -217,8 +218,8 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 
 func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 	_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
-	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Patience: 200 * time.Millisecond})
-	if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" {
+	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", Patience: 200 * time.Millisecond})
+	if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
 		t.Errorf("%q, %v", id, err)
 	}
 }

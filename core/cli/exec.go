@@ -335,7 +335,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	if err := parent.Err(); err != nil {
 		return err // the interrupt came before the command was started
 	}
-	at := agentclient.Attachment{Machine: t.Name(), Stdout: o.Out, Stderr: o.Err, Signals: forward, Terminal: command.IsTerminal(c.Stdout),
+	at := agentclient.Attachment{Machine: command.Quote(t.Name()), Stdout: o.Out, Stderr: o.Err, Signals: forward, Terminal: command.IsTerminal(c.Stdout),
 		StderrTerminal: command.IsTerminal(c.Stderr), Notice: connections(c, t),
 		Lost: func(from, to int64) {
 			c.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
