@@ -67,6 +67,16 @@ func TestScenarios(t *testing.T) { // R9, R19
 			if w := r.Wrong; w.Clones+w.Doubled+w.Unfinished > 0 || r.MutualTLS != 3 || r.Orders == 0 {
 				t.Errorf("%+v, %d machines use mutual TLS, %d orders", w, r.MutualTLS, r.Orders)
 			}
+			answered, unanswered, commands := 0, 0, 0
+			for _, x := range r.Samples {
+				if x.AtS > r.EventEndS {
+					answered += x.Answered
+				}
+				unanswered, commands = unanswered+x.Unanswered, commands+x.Commands
+			}
+			if answered == 0 || commands == 0 || s.name == "outage" && unanswered == 0 {
+				t.Errorf("%d checks were answered after the event, %d got no answer, and %d commands succeeded", answered, unanswered, commands)
+			}
 			if r.IntervalS != 1 {
 				t.Errorf("the interval is %g s, want 1 s for 12 machines at 12 checks per second", r.IntervalS)
 			}
