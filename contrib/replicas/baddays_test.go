@@ -64,6 +64,29 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	}
 }
 
+// No machine sends a check here, as behind a balancer that has dropped all replicas. The plane therefore cannot
+// learn of the outage from the checks that it refuses.
+func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
+	slow(t)
+	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
+	quiet := w.admit("quiet")
+	checked := time.Now()
+	w.sql("ALTER SYSTEM SET synchronous_standby_names = 'away'; SELECT pg_reload_conf();")
+	for _, r := range w.all {
+		r.answers(503)
+	}
+	refusing := time.Now()
+	w.await("a long outage", func() bool { return time.Since(checked) > silence+time.Second && time.Since(refusing) > 3*time.Second })
+	ended := time.Now()
+	w.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf();")
+	for _, r := range w.all {
+		m := get[wire.Machine](w, r.url, w.owner.asks("GET "+wire.PathMachines+"/"+quiet.id, nil))
+		if m.Presence != wire.Present && time.Since(ended) < silence {
+			t.Errorf("%s shows the machine as %s", r.name, m.Presence)
+		}
+	}
+}
+
 func TestFailoverToStreamingStandby(t *testing.T) {
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)

@@ -206,9 +206,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		status, detail := a.explain(err)
 		counters.refused(status).Inc()
 		a.metrics.refusals.WithLabelValues(detail.Code).Inc()
-		if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
-			w.Header().Set("Retry-After", strconv.Itoa(retryAfter(err)))
-		}
+		setRetryAfter(w, status, err)
 		if status == http.StatusServiceUnavailable && lostCheck(rt, c, err) {
 			a.Refused()
 		}
@@ -399,4 +397,11 @@ func standing(s identity.Standing, machine string) error {
 		return &refusal{http.StatusGone, wire.ErrorDetail{Code: wire.CodeRevoked, Machine: machine}}
 	}
 	return errUnauthorized
+}
+
+// setRetryAfter adds the header Retry-After to the refusals that a client should repeat.
+func setRetryAfter(w http.ResponseWriter, status int, err error) {
+	if status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests {
+		w.Header().Set("Retry-After", strconv.Itoa(retryAfter(err)))
+	}
 }

@@ -45,6 +45,9 @@ func (a *API) unhealthy() error {
 	if h.draining.Load() {
 		return errDraining
 	}
+	if a.Member != nil && !a.Member.Ready() {
+		return errCutOff
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if a.Now().Sub(h.pinged).Abs() >= pingEvery {

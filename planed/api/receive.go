@@ -130,6 +130,7 @@ func (a *API) whole(page http.Handler) http.Handler {
 			if err := a.readBody(c, smallBody); err != nil {
 				abandonBody(w, r)
 				status, detail := a.explain(err)
+				setRetryAfter(w, status, err)
 				writeError(w, status, detail)
 				return
 			}

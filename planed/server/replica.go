@@ -111,7 +111,7 @@ func (s *Server) describe() admin.Replica {
 	for _, e := range s.engines {
 		accepted, waiting := e.Progress()
 		r.Accepts[e.Kind] = append([]int64{}, accepted...)
-		if problem := e.Problem(); problem != "" && s.store.Stats().WriteError == "" { // database errors are reported separately
+		if problem := e.Problem(); problem != "" && s.store.Ping(context.Background()) == nil { // database errors are reported separately
 			waiting = "a repair: " + problem
 		}
 		if waiting != "" {

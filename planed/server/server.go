@@ -174,7 +174,8 @@ func Start(o *Options) (_ *Server, err error) {
 		}
 	}
 	s.openPacer()
-	if shared, ok := s.store.(*postgres.Store); ok {
+	shared, _ := s.store.(*postgres.Store)
+	if shared != nil {
 		shared.SetPolicy(o.Policy)
 	}
 	if err = s.openMaterial(); err != nil {
@@ -192,6 +193,7 @@ func Start(o *Options) (_ *Server, err error) {
 		if err = s.join(); err != nil {
 			return nil, err
 		}
+		shared.SetServing(ready)
 	}
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),

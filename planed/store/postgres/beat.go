@@ -29,6 +29,7 @@ type status struct {
 	learned             time.Time // when the last heartbeat succeeded, on the real clock
 	clock               time.Time // Options.Now at that moment
 	policy              machine.Policy
+	serving             func() bool // see SetServing; nil means always
 	plane               planeRow
 	changed             chan struct{} // closed when plane.head changes
 	beat, visit, commit outcome
@@ -110,7 +111,8 @@ func (e epochRow) over(clock int64) bool {
 func (s *Store) beat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
-	policy, deaf, jumped := st.policy, st.visit.recent() != nil, st.jumped(s.opts.Now())
+	policy, jumped := st.policy, st.jumped(s.opts.Now())
+	deaf := st.visit.recent() != nil || st.serving != nil && !st.serving()
 	blocked := slices.ContainsFunc([]outcome{st.beat, st.visit, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
 	st.Unlock()
 	if blocked { // a statement ran out of time
@@ -152,6 +154,14 @@ func (s *Store) SetPolicy(p machine.Policy) {
 	s.status.policy = p
 }
 
+// SetServing gives the store a function that reports whether this replica answers checks. While it returns false,
+// the replica writes no heartbeat. The function must not block.
+func (s *Store) SetServing(serving func() bool) {
+	s.status.Lock()
+	defer s.status.Unlock()
+	s.status.serving = serving
+}
+
 // Epoch returns the last outage of the whole plane. If there is no recent heartbeat, it reports an outage that
 // lasted until now.
 func (s *Store) Epoch() machine.Epoch {
@@ -165,15 +175,13 @@ func (s *Store) Epoch() machine.Epoch {
 	return machine.Epoch{Opened: timeOf(e.opened), Alive: timeOf(e.down)}
 }
 
-// Healthy returns an error if the last heartbeat failed, or if recording checks has just failed. It does no I/O.
-func (s *Store) Healthy() error {
+// Ping implements store.Replicas. It returns an error if the last heartbeat failed, or if recording checks has
+// just failed. It does no I/O.
+func (s *Store) Ping(context.Context) error {
 	s.status.Lock()
 	defer s.status.Unlock()
 	return cmp.Or(s.status.beat.err, s.status.visit.recent())
 }
-
-// Ping implements store.Replicas.
-func (s *Store) Ping(context.Context) error { return s.Healthy() }
 
 // CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.
 func (s *Store) CountMachines() int {

@@ -230,6 +230,9 @@ func (t *tx) send() error {
 		ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
 		defer cancel()
 		t.err = failed(t.conn.SendBatch(ctx, queue).Close())
+		if f, ok := t.err.(*failure); ok && t.ctx.Err() != nil {
+			f.lost = false // the caller gave up, which says nothing about the other connections
+		}
 	}
 	return t.err
 }

@@ -250,4 +250,37 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 	must(t, b.submit(s, "a"))
 	b.want(t, s, identity.Current)
 	b.row(t, s)
+	if n := s.Stats(); n.WriteError != "" || n.Machines != 1 {
+		t.Errorf("the statistics while lists are slow: %+v", n)
+	}
+}
+
+func TestReplicaThatDoesNotServeWritesNoHeartbeat(t *testing.T) { // R19
+	db := pgtest.NewDatabase(t)
+	s := open(t, db.DSN(), Options{Offline: true}) // only the test writes heartbeats
+	for _, serving := range []bool{true, false, true} {
+		s.SetServing(func() bool { return serving })
+		before := sql(t, db, "SELECT beat FROM epoch")
+		must(t, s.beat(t.Context()))
+		if wrote := sql(t, db, "SELECT beat FROM epoch") != before; wrote != serving {
+			t.Errorf("serving is %t, but a heartbeat was written: %t", serving, wrote)
+		}
+	}
+}
+
+func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
+	s := open(t, pgtest.NewDatabase(t).DSN(), Options{Offline: true})
+	process := func() (pid int) {
+		must(t, s.run(t.Context(), checking, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
+		return pid
+	}
+	before := process()
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := s.scan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
+		t.Fatal(err)
+	}
+	if process() != before {
+		t.Error("the connection for checks was replaced")
+	}
 }

@@ -26,11 +26,15 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	n, sized := st.stats, st.sized
 	st.Unlock()
-	err := s.measure(`SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
-		(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
-		args{ledger.Persons, ledger.Tokens}, args{&n.Machines, &n.Tombstones, &n.AuditBytes, &n.AuditEntries, &n.Persons, &n.Tokens}, nil)
+	// These queries are quick, so they must not wait for slow lists as Store.measure does.
+	ctx, err := context.Background(), st.reachable()
+	if err == nil {
+		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),
+			(SELECT count(*) FROM record WHERE kind = $1), (SELECT count(*) FROM record WHERE kind = $2) FROM plane`,
+			args{ledger.Persons, ledger.Tokens}, args{&n.Machines, &n.Tombstones, &n.AuditBytes, &n.AuditEntries, &n.Persons, &n.Tokens}, nil)
+	}
 	if err == nil && now.Sub(sized).Abs() > time.Minute {
-		s.measure(`SELECT pg_database_size(current_database())`, nil, args{&n.SizeBytes}, nil) // not every database has this function
+		s.query(ctx, `SELECT pg_database_size(current_database())`, nil, args{&n.SizeBytes}, nil) // not every database has this function
 		sized = now
 	}
 	st.Lock()

@@ -188,8 +188,8 @@ func (s *Store) Flush(ctx context.Context) error {
 
 // Close flushes buffered values if the database is healthy, and closes the connections.
 func (s *Store) Close() error {
-	if s.Healthy() == nil {
-		s.Flush(context.Background()) // ignore the error: these values need not be durable
+	if ctx := context.Background(); s.Ping(ctx) == nil {
+		s.Flush(ctx) // ignore the error: these values need not be durable
 	}
 	s.disconnect()
 	return nil
