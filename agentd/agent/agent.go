@@ -392,7 +392,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install it again; the damaged file is kept")
 	}
 	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install --signers FILE; to see the progress, run fleet rotate url --status or fleet rotate ca --status")
+		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install HOST --signers FILE; to see the progress, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
 		add("credential_behind", wire.SeverityBlock, "the plane knows a newer generation of the credential than this machine has", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
@@ -402,11 +402,11 @@ func (a *Agent) findings() []wire.Blocker {
 			add("clock_skew", wire.SeverityBlock, off, "turn on time synchronization: sudo timedatectl set-ntp true")
 		}
 		if words := l.CertificateProblem(); words != "" {
-			add("certificate_unusable", wire.SeverityWarn, words, "make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate --kind bearer")
+			add("certificate_unusable", wire.SeverityWarn, words, "make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")
 		}
 	}
 	if a.draining.Load() {
-		add("draining", wire.SeverityBlock, "a person drained this machine, so it starts no new sessions", "fleet undrain")
+		add("draining", wire.SeverityBlock, "a person drained this machine, so it starts no new sessions", "fleet undrain MACHINE")
 	}
 	if f := a.sessions.Unusable(); f != nil {
 		out = append(out, *f)
@@ -421,18 +421,18 @@ func (a *Agent) findings() []wire.Blocker {
 		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
 	if keys, err := signers.List(a.Dirs.Data); err != nil {
-		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install --signers FILE")
+		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install HOST --signers FILE")
 	} else {
 		a.setSigners(keys)
 	}
 	if err := a.proxy.Load().err; err != nil {
-		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set")
+		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set MACHINE --proxy URL")
 	}
 	if e := a.ordersErr.Load(); e != nil {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 	if e := a.loopErr.Load(); e != nil {
-		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install --listen ADDR; to use none, run fleet install --listen off")
+		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to use none, run fleet install HOST --listen off")
 	}
 	return out
 }

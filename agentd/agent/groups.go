@@ -50,7 +50,7 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 	ids := func(list []int) string { return strings.Trim(fmt.Sprint(list), "[]") }
 	b := &wire.Blocker{Code: "groups_changed", Severity: wire.SeverityWarn,
 		Detail: "the account has new groups that the agent and its sessions lack (group IDs: " + ids(c.Gained) + ")",
-		Remedy: "reboot the machine, or restart the agent from a new login: fleet mux stop, then fleet stop and fleet start"}
+		Remedy: "reboot the machine, or restart the agent from a new login: fleet mux stop, then fleet stop MACHINE and fleet start MACHINE"}
 	if len(c.Lost) > 0 {
 		b.Severity, b.Detail = wire.SeverityBlock, "the agent and its sessions still have groups that the account has lost (group IDs: "+ids(c.Lost)+")"
 	}

@@ -130,7 +130,7 @@ func (s *Server) checkDraining(id string) error {
 	if _, err := s.Sessions.WorkspaceOf(id); err == nil {
 		return nil
 	}
-	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeDraining, Message: "this machine is draining and starts no sessions", Hint: "to let the machine accept work again, run fleet undrain"}}
+	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeDraining, Message: "this machine is draining and starts no sessions", Hint: "to let the machine accept work again, run fleet undrain MACHINE"}}
 }
 
 func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {

@@ -461,13 +461,14 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	return out
 }
 
-// clip truncates a long text at a word boundary. The plane removes network addresses from the text (R18), and
+// clip truncates a long text at a word boundary, and marks the cut. The plane removes network addresses from the text (R18), and
 // would not recognize half an address.
 func clip(s string) string {
 	if len(s) <= wire.MaxBlockerText {
 		return s
 	}
-	return s[:max(0, strings.LastIndexByte(s[:wire.MaxBlockerText+1], ' '))]
+	const mark = "…"
+	return s[:strings.LastIndexByte(s[:wire.MaxBlockerText-len(mark)], ' ')+1] + mark
 }
 
 // Last sends the final check before agentd stops, without waiting for the minimum time between checks (R10,

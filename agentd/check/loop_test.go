@@ -407,10 +407,10 @@ func TestCheckBodySizeIsLimited(t *testing.T) {
 
 func TestLongBlockerTextIsCutBetweenWords(t *testing.T) { // R18
 	text := strings.Repeat("word ", wire.MaxBlockerText/5-1) + "192.0.2.9:22 and more"
-	if got := clip(text); len(got) > wire.MaxBlockerText || !strings.HasSuffix(got, "word") {
+	if got := clip(text); len(got) > wire.MaxBlockerText || !strings.HasSuffix(got, "word …") {
 		t.Errorf("%q", got)
 	}
-	if got := clip(strings.Repeat("x", 2*wire.MaxBlockerText)); got != "" {
+	if got := clip(strings.Repeat("x", 2*wire.MaxBlockerText)); got != "…" {
 		t.Errorf("%q", got)
 	}
 }

@@ -207,7 +207,7 @@ func TestSessionCommands(t *testing.T) { // R34
 	if _, _, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "1s"); exit != 8 {
 		t.Fatalf("exit %d after the timeout of a drain", exit)
 	}
-	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(errOut, "draining") {
+	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(errOut, "draining") || !strings.Contains(errOut, "fleet undrain box\n") {
 		t.Fatal(exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "kill", "box", id, "--signal", "KILL"); exit != 0 {

@@ -51,6 +51,10 @@ var errNoAnswer = errors.New("no answer")
 
 // Client is a client for one machine's agent. It is safe for concurrent use.
 type Client struct {
+	// Machine is the name for the commands in hints, quoted for the shell. Set it before the first request, or leave
+	// it empty.
+	Machine string
+
 	dialer Dialer
 	http   *http.Client
 	tr     *http.Transport
@@ -151,6 +155,9 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		if resp.StatusCode == http.StatusUnauthorized && !renewed {
 			mint, renewed = true, true
 			continue
+		}
+		if c.Machine != "" {
+			refused.Detail.Hint = fault.ForMachine(refused.Detail.Hint, c.Machine)
 		}
 		return resp, refused.asFault()
 	}

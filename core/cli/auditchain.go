@@ -82,7 +82,9 @@ func (c *auditChain) end(head wire.AuditHead) error {
 	switch {
 	case c.head.Seq < c.known.Seq:
 		return auditBroken("it ends at entry %d, but entry %d was verified before", c.head.Seq, c.known.Seq)
-	case head.Seq != c.head.Seq || head.Seq > 0 && head.Hash != c.head.Hash:
+	case head.Seq == c.head.Seq && head.Seq > 0 && head.Hash != c.head.Hash:
+		return auditBroken("the last entry (%d) does not have the hash that the plane reports for it", head.Seq)
+	case head.Seq != c.head.Seq:
 		return auditBroken("the plane says that the last entry is %d, but the last entry that it sent is %d", head.Seq, c.head.Seq)
 	case c.removed.Seq > 0 && !c.recorded:
 		return auditBroken("it begins at entry %d, and no entry records that earlier ones were removed", c.removed.Seq+1)

@@ -70,6 +70,7 @@ func opened(ctx context.Context, o *fanout.One, reach Reach, f func(*fanout.One,
 	}
 	defer t.Close()
 	client := agentclient.New(t)
+	client.Machine = command.Quote(o.Label())
 	defer client.Close()
 	return f(o, t, client)
 }

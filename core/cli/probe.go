@@ -92,7 +92,7 @@ func probed(o *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	return fanout.Outcome{Document: doc, Words: clean(readinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", o.Label(), r.State)
-		printBlockers(w, r.Blockers)
+		printBlockers(w, o.Label(), r.Blockers)
 		return flush()
 	}}
 }

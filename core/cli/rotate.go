@@ -193,9 +193,9 @@ func whatFor(m wire.Machine) (words, hint string) {
 	name := command.Quote(shown(m.Name, m.ID))
 	switch b := hindered(m); {
 	case b != nil && b.Code == "certificate_unusable":
-		return "it " + b.Detail, fault.SuggestedBy("the machine", b.Remedy)
+		return "it " + b.Detail, remedyOf(*b, shown(m.Name, m.ID))
 	case b != nil:
-		return "it cannot write its next secret: " + b.Detail, fault.SuggestedBy("the machine", b.Remedy)
+		return "it cannot write its next secret: " + b.Detail, remedyOf(*b, shown(m.Name, m.ID))
 	case behind(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)

@@ -70,7 +70,7 @@ func describe(out *command.Text, m wire.Machine) error {
 	}
 	row("lifecycle", "%s", life)
 	row("readiness", "%s", m.Readiness.State)
-	printBlockers(w, m.Readiness.Blockers)
+	printBlockers(w, shown(m.Name, m.ID), m.Readiness.Blockers)
 	row("accepting", "%t", m.Accepting)
 	if c := m.Capacity; c != nil {
 		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", many(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
@@ -133,14 +133,19 @@ func agentWords(a wire.MachineAgent) string {
 	return strings.Join(parts, ", ")
 }
 
-func printBlockers(w *command.Text, all []wire.Blocker) {
+// remedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
+func remedyOf(b wire.Blocker, name string) string {
+	return fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), command.Quote(name))
+}
+
+func printBlockers(w *command.Text, name string, all []wire.Blocker) {
 	for _, x := range all {
 		severity := x.Severity
 		if severity == "" {
 			severity = wire.SeverityBlock
 		}
 		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
-		if remedy := fault.SuggestedBy("the machine", x.Remedy); remedy != "" {
+		if remedy := remedyOf(x, name); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}
 	}

@@ -220,7 +220,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 		}
 		f.Msg += fmt.Sprintf("; %s: %s", clean(b.Code), clean(b.Detail))
 		if b.Remedy != "" {
-			remedies = append(remedies, fault.SuggestedBy("the machine", clean(b.Remedy)))
+			remedies = append(remedies, clean(remedyOf(b, name)))
 		}
 	}
 	f.Hint = strings.Join(remedies, "\n")

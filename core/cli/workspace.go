@@ -220,7 +220,10 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		if times[r.Dir] > 1 && r.Branch != "" {
 			r.Dir += "-" + strings.ReplaceAll(r.Branch, "/", "-")
 		}
-		if r.Dir == "" || taken[r.Dir] {
+		if r.Dir == "" {
+			return nil, fault.Usagef("--repo: cannot derive a directory name from %q", r.URL)
+		}
+		if taken[r.Dir] {
 			return nil, fault.Usagef("two repositories would use the directory %q", r.Dir).WithHint("give each of them a different #BRANCH")
 		}
 		taken[r.Dir] = true

@@ -68,6 +68,12 @@ func SuggestedBy(who, text string) string {
 	return who + " suggests: " + text
 }
 
+// ForMachine puts a machine's name, quoted for the shell, in place of the word MACHINE in the commands of a hint.
+// A machine writes this word because it may not know its current name.
+func ForMachine(hint, quotedName string) string {
+	return strings.ReplaceAll(hint, " MACHINE", " "+quotedName)
+}
+
 // Usagef returns a usage error, for invalid flags or arguments.
 func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, format, args...) }
 

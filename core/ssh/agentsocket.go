@@ -3,6 +3,7 @@ package ssh
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -256,7 +257,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			err = ctx.Err()
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
-			WithHint("SSH works, but the agent does not answer; to restart the agent, run fleet restart")
+			WithHint("SSH works, but the agent does not answer; to restart the agent, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))
 	}
 	if _, err := conn.Write(text.Bytes()); err != nil {
 		return lost(err)

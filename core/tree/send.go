@@ -126,7 +126,7 @@ func (s *Sender) Run() (Result, error) {
 		it.release()
 	}
 	walk.Wait()
-	s.main.put(func(b []byte) []byte { return AppendRaw(b, Over, nil) })
+	s.main.put(func(b []byte) []byte { return appendRaw(b, Over, nil) })
 	<-s.ctx.Done() // the receiver's result has arrived, or the copy has failed
 	s.mu.Lock()
 	lanes, result := s.lanes, s.result
@@ -207,7 +207,7 @@ func (s *Sender) hear(t Type, p []byte) error {
 		defer s.mu.Unlock()
 		o := s.open[id]
 		if o == nil || o.answered || there > blocks(o.size) || verdict > Refused {
-			return malformed("the receiver answered for a file that was not announced")
+			return malformed("the receiver's answer fits no file that waits for one")
 		}
 		o.answered, o.there = true, there
 		o.verdict <- verdict

@@ -24,7 +24,8 @@ const (
 	SeverityWarn  Severity = "warn"  // the machine accepts work, but fleet shows a warning
 )
 
-// Finding is one problem on a machine. fleet shows it as a blocker.
+// Finding is one problem on a machine. fleet shows it as a blocker. A machine reports only the first 400 bytes of
+// Detail and of Remedy.
 type Finding struct {
 	Code     string // one of Probe.Codes
 	Severity Severity

@@ -135,7 +135,7 @@ func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "the agent stops at the account's last logout and does not start at boot",
-		Remedy: "fleet install --scope system",
+		Remedy: "fleet install HOST --scope system",
 	}}, nil
 }
 
@@ -160,7 +160,7 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 	}
 	remedy := "set up crontab and a cron daemon for the account, then run fleet install again"
 	if strings.ContainsAny(f.DataDir, `%\`) {
-		why, remedy = "a crontab cannot contain a path with % or a backslash", "run fleet start after each reboot, or install with another service manager"
+		why, remedy = "a crontab cannot contain a path with % or a backslash", "run fleet start MACHINE after each reboot, or install with another service manager"
 	}
 	return []sdk.Finding{{
 		Code: NotAtBoot, Severity: sdk.SeverityWarn,
@@ -315,13 +315,13 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	default:
 		return nil, nil
 	}
-	way := "ahead of"
+	direction := "ahead of"
 	if off < 0 {
-		way = "behind"
+		direction = "behind"
 	}
 	return []sdk.Finding{{
 		Code: ClockSkew, Severity: s,
-		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), way),
+		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), direction),
 		Remedy: "turn on time synchronization: sudo timedatectl set-ntp true",
 	}}, nil
 }
