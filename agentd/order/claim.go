@@ -107,7 +107,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.Lane(o), o.Alone, offer.Claim}, r.busy()
 	err = r.Journal.Check(o, r.Now())
 	switch {
-	case errors.Is(err, ErrKnown):
+	case errors.Is(err, errKnown):
 		r.reportAgain(n)
 		return true
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started

@@ -95,8 +95,8 @@ func (e *NotStarted) Error() string { return "cannot start the order: " + e.Code
 func refused(code string) error { return &NotStarted{wire.OrderRefused, code} }
 func waits(code string) error   { return &NotStarted{wire.OrderWaiting, code} }
 
-// ErrKnown is the error for an order that the machine has already started.
-var ErrKnown = errors.New("the order is already in the journal")
+// errKnown is the error for an order that the machine has already started.
+var errKnown = errors.New("the order is already in the journal")
 
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
 // created=true. If Open cannot read the file, it returns an error and changes nothing, because the file may
@@ -195,7 +195,7 @@ func (j *Journal) Save() error {
 	return j.save()
 }
 
-// Check returns nil if the journal allows the order to start now. Otherwise, it returns ErrKnown or a
+// Check returns nil if the journal allows the order to start now. Otherwise, it returns errKnown or a
 // NotStarted error.
 func (j *Journal) Check(o *wire.Order, now time.Time) error {
 	j.mu.Lock()
@@ -205,7 +205,7 @@ func (j *Journal) Check(o *wire.Order, now time.Time) error {
 
 func (j *Journal) check(o *wire.Order, now time.Time) error {
 	if _, known := j.orders[Name{o.Machine, o.ID}]; known {
-		return ErrKnown
+		return errKnown
 	}
 	switch {
 	case !now.Before(o.ExpiresAt.Time):

@@ -45,7 +45,7 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
 		j.Forget(w.now.Add(after))
-		if err := j.Check(&again, w.now); !errors.Is(err, ErrKnown) {
+		if err := j.Check(&again, w.now); !errors.Is(err, errKnown) {
 			t.Errorf("after %v: %v", after, err)
 		}
 	}

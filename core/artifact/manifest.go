@@ -80,12 +80,12 @@ const (
 	maxFiles     = 256
 )
 
-// Platforms are the GOOS/GOARCH pairs that fleet runs on.
-var Platforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64"}
+// platforms are the GOOS/GOARCH pairs that fleet runs on.
+var platforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64"}
 
 // SupportedPlatform reports whether fleet runs on the platform.
 func SupportedPlatform(goos, goarch string) bool {
-	for _, p := range Platforms {
+	for _, p := range platforms {
 		if p == goos+"/"+goarch {
 			return true
 		}

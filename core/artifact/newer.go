@@ -79,7 +79,7 @@ func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") =
 // to ask the machine for its version.
 func Offers(dirs []string, version string) bool {
 	for _, dir := range dirs {
-		for _, p := range Platforms {
+		for _, p := range platforms {
 			goos, goarch, _ := strings.Cut(p, "/")
 			b, err := ReadFile(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
 			if err != nil {

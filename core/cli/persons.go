@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -295,11 +294,6 @@ func isPublicKey(text string) bool {
 	return false
 }
 
-func isSHA256(text string) bool {
-	b, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
-	return err == nil && len(b) == sha256.Size
-}
-
 func personKeyList(ctx context.Context, c *command.Call) error {
 	return onPerson(ctx, c, func(v wire.Person) error { return keyGrid(v.Keys, time.Now()).write(screenOf(c)) })
 }
@@ -317,7 +311,7 @@ func keyGrid(list []wire.PersonKey, now time.Time) *grid {
 }
 
 func checkFingerprint(fp, person string) error {
-	if sum, ok := strings.CutPrefix(fp, "SHA256:"); !ok || !isSHA256(sum) {
+	if !wire.IsFingerprint(fp) {
 		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", clean(fp)).WithHint("fleet person key ls %s lists them", person)
 	}
 	return nil

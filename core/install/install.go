@@ -231,7 +231,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			if begun := s.name == "service" || s.name == "first-check"; r.former != "" && begun && fault.Of(err).Exit != fault.Refused {
 				err = r.rollBack(ctx, err)
 			}
-			return r.doc, r.withdraw(ctx, r.withWayBack(err))
+			return r.doc, r.withdraw(ctx, r.withReturnHint(err))
 		}
 	}
 	return r.doc, nil

@@ -97,9 +97,9 @@ func (r *run) withdraw(ctx context.Context, cause error) error {
 	return addHint(cause, "the plane keeps the machine record so that you can retry the install; to give up, run: fleet delete "+id)
 }
 
-// withWayBack adds a hint that explains how to return to the old plane. It does so only if a move between
+// withReturnHint adds a hint that explains how to return to the old plane. It does so only if a move between
 // planes failed after the machine's credential was replaced.
-func (r *run) withWayBack(cause error) error {
+func (r *run) withReturnHint(cause error) error {
 	if r.leaves == "" || !r.delivered {
 		return cause
 	}

@@ -18,8 +18,8 @@ import (
 	"strings"
 )
 
-// Redacted is printed instead of a secret.
-const Redacted = "[secret]"
+// redacted is printed instead of a secret.
+const redacted = "[secret]"
 
 // Text holds a secret string. The zero value is empty. To compare secrets, pass their digests to Match,
 // because == is not constant-time.
@@ -49,12 +49,12 @@ func (t Text) Digest() Digest {
 	return sha256.Sum256(append(b[:0], t.s...))
 }
 
-func (t Text) String() string               { return Redacted }
-func (t Text) GoString() string             { return Redacted }
-func (t Text) Format(f fmt.State, _ rune)   { io.WriteString(f, Redacted) }
-func (t Text) MarshalText() ([]byte, error) { return []byte(Redacted), nil }
-func (t Text) MarshalJSON() ([]byte, error) { return []byte(`"` + Redacted + `"`), nil }
-func (t Text) LogValue() slog.Value         { return slog.StringValue(Redacted) }
+func (t Text) String() string               { return redacted }
+func (t Text) GoString() string             { return redacted }
+func (t Text) Format(f fmt.State, _ rune)   { io.WriteString(f, redacted) }
+func (t Text) MarshalText() ([]byte, error) { return []byte(redacted), nil }
+func (t Text) MarshalJSON() ([]byte, error) { return []byte(`"` + redacted + `"`), nil }
+func (t Text) LogValue() slog.Value         { return slog.StringValue(redacted) }
 
 // Digest is the SHA-256 of a secret. Programs store and compare only digests.
 type Digest [sha256.Size]byte

@@ -18,7 +18,7 @@ var ErrForeign = errors.New("another account can read what is sent there")
 // CheckServer returns an error unless the process that listens at the other end runs as one of the
 // given user IDs. Clients call it before they send anything.
 func CheckServer(c *net.UnixConn, uids ...int) error {
-	uid, err := PeerUID(c)
+	uid, err := peerUID(c)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,6 @@ import (
 // as a second defense, after the socket's file permissions. If the kernel does not report the account, the
 // result is false.
 func OwnPeer(c *net.UnixConn) bool {
-	uid, err := PeerUID(c)
+	uid, err := peerUID(c)
 	return err == nil && (uid == os.Getuid() || uid == 0)
 }

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PeerUID returns the user ID of the process at the other end (LOCAL_PEERCRED).
-func PeerUID(c *net.UnixConn) (int, error) {
+// peerUID returns the user ID of the process at the other end (LOCAL_PEERCRED).
+func peerUID(c *net.UnixConn) (int, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return -1, fmt.Errorf("cannot get the user ID of the socket's peer: %w", err)

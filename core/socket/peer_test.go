@@ -27,7 +27,7 @@ func TestOwnPeerAcceptsThisAccount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if uid, err := PeerUID(c); err != nil || uid != os.Getuid() || !OwnPeer(c) {
+	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !OwnPeer(c) {
 		t.Error(uid, err)
 	}
 	c.Close()

@@ -24,9 +24,9 @@ import (
 // because by default sshd disconnects after six failed attempts.
 const maxKeys = 12
 
-// AgentTimeout is how long to wait for the ssh-agent to list its keys. It is long enough to unlock a password
+// agentTimeout is how long to wait for the ssh-agent to list its keys. It is long enough to unlock a password
 // manager, yet short enough that the login can still fall back to a key file.
-const AgentTimeout = 15 * time.Second
+const agentTimeout = 15 * time.Second
 
 // auth collects the SSH keys to offer when logging in to one destination.
 type auth struct {
@@ -156,7 +156,7 @@ func (a *auth) agentConn() (_ net.Conn, err error) {
 		return nil, net.ErrClosed
 	}
 	if a.conn == nil {
-		a.conn, err = net.DialTimeout("unix", a.config.IdentityAgent, AgentTimeout)
+		a.conn, err = net.DialTimeout("unix", a.config.IdentityAgent, agentTimeout)
 	}
 	return a.conn, err
 }
@@ -164,12 +164,12 @@ func (a *auth) agentConn() (_ net.Conn, err error) {
 // AgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". AgentKeys then extends the
 // connection's deadline by signFor, to leave time for signing.
 func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
-	deadline := time.Now().Add(AgentTimeout)
+	deadline := time.Now().Add(agentTimeout)
 	conn.SetDeadline(deadline)
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
 		conn.Close() // a late answer must not be mistaken for the answer to the next request
-		return nil, fmt.Errorf("no answer in %v", AgentTimeout)
+		return nil, fmt.Errorf("no answer in %v", agentTimeout)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
 	return keys, err

@@ -117,7 +117,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	if c.notef == nil {
 		c.notef = func(string, ...any) {}
 	}
-	peer, err := NewPeer(p.Config, c.Place, p.Pins, p.IgnorePins, c.notef)
+	peer, err := newPeer(p.Config, c.Place, p.Pins, p.IgnorePins, c.notef)
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		"no certificate":        {known, hostkey.ByCertAuthority, host.PublicKey(), "the host presented no certificate from the authority in " + known + ":1", "--fingerprint SHA256:"},
 		"expired for authority": {known, hostkey.ByCertAuthority, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
 	} {
-		p, err := NewPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},
+		p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},
 			hostkey.Place{Name: "box"}, hostkey.OpenStore(dir), false, t.Logf)
 		if err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 
 func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 	dir := t.TempDir() // a directory can be opened, but not read as a file
-	_, err := NewPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
+	_, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
 		hostkey.Place{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
 		t.Errorf("%+v", f)
@@ -71,7 +71,7 @@ func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 // detector reports unsynchronized access.
 func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	host, _ := signers(t)
-	p, err := NewPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
+	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
 		hostkey.Place{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	if err := store.Set(t.Context(), place, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
 		t.Fatal(err)
 	}
-	p, err := NewPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, t.Logf)
+	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,8 +35,8 @@ type Peer struct {
 	auth   *auth
 }
 
-// NewPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func NewPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
+// newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
+func newPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, Place: place, store: store, auth: &auth{config: c, notef: notef}}
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err

@@ -132,8 +132,8 @@ func finish(b []byte, at int) []byte {
 	return b
 }
 
-// AppendRaw appends a frame with the given type and payload to b.
-func AppendRaw(b []byte, t Type, payload []byte) []byte {
+// appendRaw appends a frame with the given type and payload to b.
+func appendRaw(b []byte, t Type, payload []byte) []byte {
 	at := len(b)
 	return finish(append(begin(b, t), payload...), at)
 }
@@ -252,7 +252,7 @@ func appendJSON(b []byte, t Type, v any) []byte {
 	if err != nil {
 		panic(err) // cannot happen: the value contains only strings and numbers
 	}
-	return AppendRaw(b, t, doc)
+	return appendRaw(b, t, doc)
 }
 
 // fields reads the fields of a payload in order. If the payload is too short, the missing

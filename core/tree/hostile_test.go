@@ -40,7 +40,7 @@ func (f frames) block(id uint32, index int64, content string) frames {
 	return appendBlock(f, id, index, sha256.Sum256([]byte(content)), []byte(content))
 }
 
-func (f frames) over() frames { return AppendRaw(f, Over, nil) }
+func (f frames) over() frames { return appendRaw(f, Over, nil) }
 
 // received sends the frames to a receiver and returns the receiver's result.
 func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Result, []Problem, error) {
@@ -99,9 +99,9 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 		"long hole":      append(frames(nil).large(1, 0, "", 1), appendRange(nil, Hole, 1, 0, 1<<62)...),
 		"many open":      manyOpen(),
 		"endless":        frames(nil).large(1, 0, "", 1<<62),
-		"unknown":        AppendRaw(nil, '?', nil),
-		"receiver's":     AppendRaw(nil, Go, make([]byte, 13)),
-		"cut short":      AppendRaw(nil, Dir, []byte{0, 0, 0, 1}),
+		"unknown":        appendRaw(nil, '?', nil),
+		"receiver's":     appendRaw(nil, Go, make([]byte, 13)),
+		"cut short":      appendRaw(nil, Dir, []byte{0, 0, 0, 1}),
 		"oversized":      {byte(Small), 0xff, 0xff, 0xff, 0xff},
 		"truncated":      frames(nil).small(0, "", "x")[:20],
 		"nothing":        {},
@@ -258,12 +258,12 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 		"unasked hashes":     appendHave(appendGo(nil, 1, Send, 4), 1, 1, make([]byte, hashLen)),
 		"hashes of nothing":  appendHave(nil, 9, 0, make([]byte, hashLen)),
 		"half a hash":        appendHave(nil, 1, 0, make([]byte, 7)),
-		"no result":          AppendRaw(nil, Done, []byte("[")),
+		"no result":          appendRaw(nil, Done, []byte("[")),
 		"a sender's frame":   dirFrame{id: 1}.append(nil),
 		"oversized":          {byte(Ack), 0xff, 0, 0, 0},
 		"truncated":          {byte(Ack), 0, 0},
 		"a negative number":  appendAck(nil, -1, 0),
-		"trouble that is no": AppendRaw(nil, Trouble, []byte("{")),
+		"trouble that is no": appendRaw(nil, Trouble, []byte("{")),
 	} {
 		t.Run(name, func(t *testing.T) {
 			src, err := OpenSource(Local{}, dir+"/from", false)
@@ -336,7 +336,7 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 	if err != nil || sent != nil || received != nil || result.Bytes != 5<<20 || !wide {
 		t.Errorf("%+v, %v, %v, %v", result, err, sent, received)
 	}
-	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, AppendRaw(nil, Trouble, []byte("{")), {}} {
+	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendRaw(nil, Trouble, []byte("{")), {}} {
 		a, b := pair(t)
 		c, d := pair(t)
 		wg.Go(func() { a.Write(bad); a.Close() })
@@ -376,7 +376,7 @@ func FuzzReceiver(f *testing.F) {
 func FuzzSender(f *testing.F) {
 	f.Add(appendGo(nil, 1, Send, 1))
 	f.Add(appendHave(appendGo(nil, 1, Send, 2), 1, 0, make([]byte, 2*hashLen)))
-	f.Add(AppendRaw(nil, Done, []byte("{}")))
+	f.Add(appendRaw(nil, Done, []byte("{}")))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
 		write(t, dir+"/from", string(make([]byte, 2*BlockSize+1)), 0o600)

@@ -148,7 +148,7 @@ func (l *lane) pulse() {
 		}
 		l.mu.Lock()
 		if !l.wrote && len(l.buf) == 0 && !l.ended && l.err == nil {
-			l.buf = AppendRaw(l.buf, Noop, nil)
+			l.buf = appendRaw(l.buf, Noop, nil)
 			l.moved.Broadcast()
 		}
 		l.wrote = false

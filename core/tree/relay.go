@@ -61,7 +61,7 @@ func pass(from, to *lane, look func(Type, []byte) error) error {
 		if t == Noop { // do not forward keepalives: each connection generates its own
 			continue
 		}
-		if err := to.put(func(b []byte) []byte { return AppendRaw(b, t, p) }); err != nil {
+		if err := to.put(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
 			return err
 		}
 		if err := look(t, p); err != nil {

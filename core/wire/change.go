@@ -20,18 +20,18 @@ const HeaderSignature = "Fleet-Signature"
 // body.
 type Change struct {
 	Method string
-	Path   string // normalized by ChangePath
+	Path   string // normalized by changePath
 	Body   [sha256.Size]byte
 }
 
 // ChangeOf returns the Change for a request. The path must be URL-escaped.
 func ChangeOf(method, path string, body []byte) Change {
-	return Change{Method: method, Path: ChangePath(path), Body: sha256.Sum256(body)}
+	return Change{Method: method, Path: changePath(path), Body: sha256.Sum256(body)}
 }
 
-// ChangePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
+// changePath normalizes a request path for signing. In an ownership transfer, it replaces the machine ID with
 // "*", so that one signature can cover the transfer of many machines to the same person.
-func ChangePath(path string) string {
+func changePath(path string) string {
 	id, ok := strings.CutPrefix(path, PathMachines+"/")
 	if id, transfer := strings.CutSuffix(id, "/transfer"); ok && transfer && IsMachineID(id) {
 		return PathMachines + "/*/transfer"
@@ -51,9 +51,9 @@ type ChangeSignature struct {
 	Signature []byte // SSHSIG without armor; it contains the public key
 }
 
-// MaxChangeSignature is the maximum length of the HeaderSignature value, in bytes. The largest RSA key that
+// maxChangeSignature is the maximum length of the HeaderSignature value, in bytes. The largest RSA key that
 // ssh-keygen creates (16,384 bits) needs about 5,700 bytes.
-const MaxChangeSignature = 8 << 10
+const maxChangeSignature = 8 << 10
 
 var errChangeSignature = errors.New("it must contain a nonce and a signature in base64")
 
@@ -65,7 +65,7 @@ func (s ChangeSignature) String() string {
 // ParseChangeSignature parses the value of HeaderSignature.
 func ParseChangeSignature(text string) (ChangeSignature, error) {
 	nonce, signature, ok := strings.Cut(text, " ")
-	if !ok || nonce == "" || len(text) > MaxChangeSignature {
+	if !ok || nonce == "" || len(text) > maxChangeSignature {
 		return ChangeSignature{}, errChangeSignature
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(signature)

@@ -26,7 +26,7 @@ func FuzzParseChangeSignature(f *testing.F) {
 	f.Add("nonce c2ln")
 	f.Add("nonce  c2ln")
 	f.Add(" ")
-	f.Add("nonce " + strings.Repeat("A", MaxChangeSignature))
+	f.Add("nonce " + strings.Repeat("A", maxChangeSignature))
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := ParseChangeSignature(text)
 		if err == nil && s.String() != text {

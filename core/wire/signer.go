@@ -1,5 +1,11 @@
 package wire
 
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"strings"
+)
+
 // SchemaSigners is the schema of Signers.
 const SchemaSigners = "fleet.signers/v1"
 
@@ -15,4 +21,12 @@ type Signer struct {
 type Signers struct {
 	Schema  string   `json:"schema"`
 	Signers []Signer `json:"signers"`
+}
+
+// IsFingerprint reports whether s is the fingerprint of an SSH key, as ssh-keygen -l prints it: SHA256:…. It
+// accepts base64 padding.
+func IsFingerprint(s string) bool {
+	sum, ok := strings.CutPrefix(s, "SHA256:")
+	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimSuffix(sum, "="))
+	return ok && err == nil && len(sum) <= 44 && len(raw) == sha256.Size
 }

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"crypto/sha256"
-	"encoding/base64"
 	"slices"
 	"strconv"
 	"strings"
@@ -91,6 +89,10 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	return h
 }
 
+// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
+// Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
+const bodyFormat = 2
+
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
 	said, reason := wire.SaidRunning, ""
@@ -155,8 +157,7 @@ func answers(reported []string) (known []string) {
 // signers returns the valid fingerprints, at most maxSigners.
 func signers(all []string) (valid []string) {
 	for _, s := range all {
-		sum, ok := strings.CutPrefix(s, "SHA256:")
-		if raw, err := base64.RawStdEncoding.DecodeString(sum); ok && err == nil && len(raw) == sha256.Size && len(valid) < maxSigners {
+		if wire.IsFingerprint(s) && len(valid) < maxSigners {
 			valid = append(valid, s)
 		}
 	}

@@ -138,10 +138,6 @@ type Told struct {
 // check, the body does not need to be decoded.
 type BodyDigest [16]byte
 
-// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
-// Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 2
-
 // DigestBody returns the digest of a check's body.
 func DigestBody(body []byte) BodyDigest {
 	sum := sha256.Sum256(body)

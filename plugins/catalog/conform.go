@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/plugins/sdk/conformance"
 )
 
-// SchemaPluginTest is the schema of a TestDoc.
-const SchemaPluginTest = "fleet.plugin-test/v1"
+// schemaPluginTest is the schema of a TestDoc.
+const schemaPluginTest = "fleet.plugin-test/v1"
 
 // TestDoc is fleet.plugin-test/v1, the result of `fleet plugin test`.
 type TestDoc struct {
@@ -54,7 +54,7 @@ type Ground struct {
 // Test runs the conformance tests for the plugin at path. The plugin does not have to be
 // in a lock file, because the person named it explicitly.
 func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, error) {
-	doc := TestDoc{Schema: SchemaPluginTest, File: path, Host: g.Name, OK: true, Checks: []TestCheckDoc{}}
+	doc := TestDoc{Schema: schemaPluginTest, File: path, Host: g.Name, OK: true, Checks: []TestCheckDoc{}}
 	add := func(checks ...conformance.Check) {
 		for _, k := range checks {
 			t := TestCheckDoc{Name: k.Name, Status: "ok", Detail: k.Detail}

@@ -11,7 +11,7 @@ import (
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"plugins":      ListDoc{Schema: SchemaPlugins},
-		"plugin-test":  TestDoc{Schema: SchemaPluginTest},
+		"plugin-test":  TestDoc{Schema: schemaPluginTest},
 		"plugins-lock": lock.Lock{Schema: lock.Schema},
 		"plugin":       sdk.Description{Schema: sdk.SchemaDescription},
 	})

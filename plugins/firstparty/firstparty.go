@@ -29,12 +29,12 @@ import (
 	"fleet.example/fleet/plugins/service/systemd"
 )
 
-// BinaryName is the file name of the program.
-const BinaryName = "fleet-plugins"
+// binaryName is the file name of the program.
+const binaryName = "fleet-plugins"
 
-// ProbesName is the name of the program that runs probes on a machine. It is another link to fleet-plugins,
+// probesName is the name of the program that runs probes on a machine. It is another link to fleet-plugins,
 // because a second program with gRPC would make the artifact 50% larger.
-const ProbesName = "agentd-probes"
+const probesName = "agentd-probes"
 
 // Plugins returns all of fleet's own plugins.
 func Plugins(version string) []sdk.Plugin {
@@ -52,13 +52,13 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		return 2
 	}
 	name := filepath.Base(args[0])
-	if name == ProbesName {
+	if name == probesName {
 		return probehost.Main(args, version, stdout, stderr)
 	}
-	if name == BinaryName && len(args) > 1 && args[1] == register.Verb {
+	if name == binaryName && len(args) > 1 && args[1] == register.Verb {
 		return register.Main(args[2:], version, stdout, stderr)
 	}
-	if name == BinaryName && len(args) > 1 && args[1] == maintain.Verb {
+	if name == binaryName && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
 	}
 	plugins := Plugins(version)
@@ -72,7 +72,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	case len(args) == 2 && args[1] == "ls":
 		err = list(stdout, plugins)
 	case len(args) == 2 && args[1] == "--version":
-		_, err = fmt.Fprintf(stdout, "%s %s\n", BinaryName, version)
+		_, err = fmt.Fprintf(stdout, "%s %s\n", binaryName, version)
 	case len(args) == 3 && args[1] == "lock":
 		err = Lock(args[2], version, nil)
 	}
@@ -98,7 +98,7 @@ func list(w io.Writer, plugins []sdk.Plugin) error {
 // Lock includes only the plugins that want() accepts. Lock does not run dir/fleet-plugins, which may have been
 // built for another system. The plugin descriptions come from the running program instead.
 func Lock(dir, version string, want func(sdk.Description) bool) error {
-	sum, err := hashFile(filepath.Join(dir, BinaryName))
+	sum, err := hashFile(filepath.Join(dir, binaryName))
 	if err != nil {
 		return fmt.Errorf("cannot hash the plugins: %w", err)
 	}
@@ -118,13 +118,13 @@ func Lock(dir, version string, want func(sdk.Description) bool) error {
 
 func link(dir, name string) error {
 	path := filepath.Join(dir, name)
-	if to, err := os.Readlink(path); err == nil && to == BinaryName {
+	if to, err := os.Readlink(path); err == nil && to == binaryName {
 		return nil
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return os.Symlink(BinaryName, path)
+	return os.Symlink(binaryName, path)
 }
 
 func hashFile(path string) (string, error) {

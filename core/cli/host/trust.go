@@ -76,11 +76,11 @@ func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
 
 // placeOf returns the lookup key for a destination's pinned host key.
 func (e *env) placeOf(ctx context.Context, h operator.HostArgument) (hostkey.Place, error) {
-	way, err := e.resolver.Chain(ctx, h.Destination, h.Flags)
+	chain, err := e.resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Place{}, err
 	}
-	places := ssh.PlacesOf(way)
+	places := ssh.PlacesOf(chain)
 	return places[len(places)-1], nil
 }
 

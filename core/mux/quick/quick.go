@@ -242,7 +242,7 @@ func (a *attempt) ask(built int64) error {
 	a.session = sessionid.New()
 	request := Request{Session: a.session, Dir: dir, Width: width(int(a.stdout.Fd())), Args: a.args, Environ: os.Environ()}.message()
 	if len(request) > MaxRequest {
-		return ErrRequest
+		return errRequest
 	}
 	var ends [2]int
 	if err := syscall.Pipe(ends[:]); err != nil {

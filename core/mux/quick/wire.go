@@ -104,19 +104,19 @@ func message(text string) []byte {
 func ParseRequest(text string) (*Request, error) {
 	fields := strings.Split(text, "\x00")
 	if len(fields) < 4 {
-		return nil, ErrRequest
+		return nil, errRequest
 	}
 	rest := fields[4:]
 	width, err := strconv.Atoi(fields[2])
 	n, nerr := strconv.Atoi(fields[3])
 	if err != nil || nerr != nil || width < 0 || n < 0 || n > len(rest) {
-		return nil, ErrRequest
+		return nil, errRequest
 	}
 	return &Request{Session: fields[0], Dir: fields[1], Width: width, Args: rest[:n:n], Environ: rest[n:]}, nil
 }
 
-// ErrRequest means that a request is invalid.
-var ErrRequest = errors.New("malformed request")
+// errRequest means that a request is invalid.
+var errRequest = errors.New("malformed request")
 
 // Getenv looks up a variable in the client's environment.
 func (r *Request) Getenv(name string) string {

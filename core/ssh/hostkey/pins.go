@@ -269,8 +269,7 @@ func CertificateAlgorithms(algorithms []string) []string {
 
 // CheckFingerprint returns an error unless "want" has the form SHA256:…, as printed by ssh-keygen -l.
 func CheckFingerprint(want string) error {
-	b, ok := strings.CutPrefix(want, "SHA256:")
-	if raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(b, "=")); !ok || err != nil || len(raw) != 32 {
+	if !wire.IsFingerprint(want) {
 		return fault.Usagef("%q is not a fingerprint of the form SHA256:…, as printed by ssh-keygen -l", want)
 	}
 	return nil

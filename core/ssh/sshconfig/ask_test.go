@@ -129,7 +129,7 @@ func TestAddressNeedsNoSSH(t *testing.T) {
 		}
 	}
 	for _, f := range []Flags{{Jump: "x"}, {ConfigFile: "x"}, {Options: []string{"Port=1"}}} {
-		if _, err := r.Resolve(t.Context(), "u@192.0.2.1", f); !errors.Is(err, ErrNoSSH) {
+		if _, err := r.Resolve(t.Context(), "u@192.0.2.1", f); !errors.Is(err, errNoSSH) {
 			t.Errorf("%+v: %v", f, err)
 		}
 	}

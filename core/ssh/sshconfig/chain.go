@@ -119,7 +119,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 // configuration contains the ProxyJump, which may itself be a jump host.
 func (p *expander) jumps(value string) ([]string, error) {
 	if p == nil {
-		return nil, noSSH("cannot resolve a ProxyJump", ErrNoSSH)
+		return nil, noSSH("cannot resolve a ProxyJump", errNoSSH)
 	}
 	value, err := p.expand(value, tokensProxy, false)
 	if err != nil {

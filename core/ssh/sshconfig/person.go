@@ -73,5 +73,5 @@ func (r Resolver) program() (string, error) {
 		}
 		return program, nil
 	}
-	return "", ErrNoSSH
+	return "", errNoSSH
 }

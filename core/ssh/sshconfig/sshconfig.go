@@ -63,13 +63,13 @@ type Resolver struct {
 	Person *Person
 }
 
-// ErrNoSSH means that ssh is needed to resolve the destination, but is not installed. It may be wrapped.
-var ErrNoSSH = errors.New("no ssh program in PATH")
+// errNoSSH means that ssh is needed to resolve the destination, but is not installed. It may be wrapped.
+var errNoSSH = errors.New("no ssh program in PATH")
 
-// errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like ErrNoSSH.
+// errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like errNoSSH.
 var errNoAccount = errors.New("ssh does not run for a user ID without a passwd line")
 
-// noSSH returns the error for a task that needs ssh. "why" is ErrNoSSH or errNoAccount.
+// noSSH returns the error for a task that needs ssh. "why" is errNoSSH or errNoAccount.
 func noSSH(what string, why error) error {
 	f := fault.New(fault.Failure, "no_ssh", "%s: %w", what, why)
 	if errors.Is(why, errNoAccount) {
@@ -106,7 +106,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 		f.User = d.User
 	}
 	a, err := r.ask(ctx, d.Host, f, show)
-	if errors.Is(err, ErrNoSSH) || errors.Is(err, errNoAccount) {
+	if errors.Is(err, errNoSSH) || errors.Is(err, errNoAccount) {
 		return r.withoutSSH(d, f, err)
 	}
 	if err != nil {

@@ -119,7 +119,7 @@ func TestPlainDestinationNeedsNoSSH(t *testing.T) {
 	if err != nil || c.Port != 2222 || len(c.IdentityFiles) == 0 {
 		t.Fatal(c, err)
 	}
-	if _, err := r.Resolve(context.Background(), "prod", Flags{}); !errors.Is(err, ErrNoSSH) {
+	if _, err := r.Resolve(context.Background(), "prod", Flags{}); !errors.Is(err, errNoSSH) {
 		t.Fatal(err)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// UnitName returns the name of the unit: NAME.service in user scope, and
+// unitName returns the name of the unit: NAME.service in user scope, and
 // NAME@ACCOUNT.service in system scope.
-func UnitName(s sdk.Spec) string {
+func unitName(s sdk.Spec) string {
 	if s.Scope == sdk.ScopeSystem {
 		return s.Name + "@" + escapeInstance(s.User) + ".service"
 	}
@@ -78,17 +78,17 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	line("")
 	line("[Install]")
-	out := sdk.Rendered{Unit: UnitName(s)}
+	out := sdk.Rendered{Unit: unitName(s)}
 	file := sdk.File{Mode: 0o644}
 	if s.Scope == sdk.ScopeSystem {
 		line("WantedBy=multi-user.target")
-		file.Path, file.Owner = "/etc/systemd/system/"+UnitName(s), "root"
+		file.Path, file.Owner = "/etc/systemd/system/"+unitName(s), "root"
 	} else {
 		line("WantedBy=default.target")
 		if !path.IsAbs(f.Home) {
 			return sdk.Rendered{}, fmt.Errorf("%w: the account has no home directory for the unit file", sdk.ErrInvalid)
 		}
-		file.Path, file.Owner = path.Join(f.Home, ".config/systemd/user", UnitName(s)), s.User
+		file.Path, file.Owner = path.Join(f.Home, ".config/systemd/user", unitName(s)), s.User
 	}
 	// In system scope, only root can control the unit, so leave the commands empty for other accounts.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
@@ -111,9 +111,9 @@ func unitUser(f sdk.Facts, s sdk.Spec) string {
 // local returns a systemctl command that the account can run on the machine.
 func local(s sdk.Spec, verb string) []string {
 	if s.Scope == sdk.ScopeUser {
-		return []string{"systemctl", "--user", verb, UnitName(s)}
+		return []string{"systemctl", "--user", verb, unitName(s)}
 	}
-	return []string{"systemctl", verb, UnitName(s)}
+	return []string{"systemctl", verb, unitName(s)}
 }
 
 func description(s sdk.Spec) string {

@@ -165,12 +165,12 @@ func (Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // Enable makes the unit start at boot or, in user scope, with the user manager. The caller has
 // already called Reload, so systemd does not need to read the units again.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "enable", "--no-reload", UnitName(s))
+	return change(ctx, h, s, "enable", "--no-reload", unitName(s))
 }
 
 // Start starts the unit. It needs no "systemctl reset-failed" first, because the unit has no start rate limit.
 func (Manager) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "start", UnitName(s))
+	return change(ctx, h, s, "start", unitName(s))
 }
 
 // Stop stops the agent but not its sessions, because the unit has KillMode=process.
@@ -179,12 +179,12 @@ func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err == nil && st.State == sdk.StateAbsent {
 		return nil
 	}
-	return change(ctx, h, s, "stop", UnitName(s))
+	return change(ctx, h, s, "stop", unitName(s))
 }
 
 // Restart restarts the unit.
 func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "restart", UnitName(s))
+	return change(ctx, h, s, "restart", unitName(s))
 }
 
 // Disable stops the unit and keeps it from starting at boot.
@@ -196,7 +196,7 @@ func (Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if st.State == sdk.StateAbsent {
 		return nil
 	}
-	return change(ctx, h, s, "disable", "--now", UnitName(s))
+	return change(ctx, h, s, "disable", "--now", unitName(s))
 }
 
 // Status reads the properties of the unit.
@@ -207,11 +207,11 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 		return unknown, err
 	}
 	const properties = "--property=LoadState,ActiveState,SubState,Result,MainPID,ExecMainStatus,ExecMainCode,StateChangeTimestamp,UnitFileState,ConditionResult"
-	r, err := systemctl(ctx, h, f, s.Scope, "show", "--timestamp=unix", properties, UnitName(s))
+	r, err := systemctl(ctx, h, f, s.Scope, "show", "--timestamp=unix", properties, unitName(s))
 	if err == nil && r.Exit != 0 {
 		// Retry without --timestamp, which older versions of systemctl do not support. Only Status.Since depends
 		// on that flag.
-		r, err = systemctl(ctx, h, f, s.Scope, "show", properties, UnitName(s))
+		r, err = systemctl(ctx, h, f, s.Scope, "show", properties, unitName(s))
 	}
 	if err != nil {
 		return unknown, err
@@ -281,13 +281,13 @@ func parseStatus(out string) sdk.Status {
 // journal. The agent's own log is in its data directory.
 func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]byte, error) {
 	argv := []string{"journalctl", "--no-pager", "--quiet", "--output=short-iso", "--lines=" + strconv.Itoa(lines)}
-	c := sdk.Command{Argv: append(argv, "--user-unit="+UnitName(s)), Limit: sdk.MaxRead}
+	c := sdk.Command{Argv: append(argv, "--user-unit="+unitName(s)), Limit: sdk.MaxRead}
 	if s.Scope == sdk.ScopeSystem {
 		f, err := h.Facts(ctx)
 		if err != nil {
 			return nil, err
 		}
-		c.Argv = append(argv, "--unit="+UnitName(s))
+		c.Argv = append(argv, "--unit="+unitName(s))
 		c.AsRoot = f.Privilege == sdk.PrivilegeSudo
 	}
 	r, err := h.Run(ctx, c)
