@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -17,6 +18,12 @@ func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	}
 	path := filepath.Join(s.Sessions.Run, id+".auth")
 	lender, leave, err := s.sshAgents.Open(path)
+	if err != nil { // the runtime directory can be on the disk that needs repair
+		if dir, unusable := installation.PrepareFallback(s.Sessions.Dirs()); unusable == nil {
+			path = filepath.Join(dir, id+".auth")
+			lender, leave, err = s.sshAgents.Open(path)
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -137,6 +137,16 @@ func Prepare(run string) error {
 	return CheckPrivate(run)
 }
 
+// PrepareFallback returns the directory place.Dirs.Fallback, ready for use. It fails if the directory is not
+// private.
+func PrepareFallback(d place.Dirs) (string, error) {
+	dir := d.Fallback(runtime.GOOS)
+	if dir != d.Runtime {
+		os.Mkdir(dir, 0o700) // if this fails, CheckPrivate decides
+	}
+	return dir, CheckPrivate(dir)
+}
+
 // CheckPrivate returns an error if dir is a symbolic link, belongs to another
 // account, or is accessible to other accounts.
 func CheckPrivate(dir string) error {

@@ -3,8 +3,8 @@
 // stop file, so that the service manager does not start agentd again.
 //
 // Stop and drain must also work when the disk is full or read-only. The latch is then kept in the
-// runtime directory, where it lasts until a reboot. Persist moves it to the data directory when the
-// disk works again.
+// fallback directory (place.Dirs.Fallback), where it lasts until a reboot. Persist moves it to the data
+// directory when the disk works again.
 //
 // The package does not know how agentd reacts to a latch.
 package latch
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
@@ -20,8 +21,11 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// Latch is a flag that is on while its file exists in either the data directory or the runtime directory.
-type Latch struct{ lasting, temporary, word string }
+// Latch is a flag that is on while its file exists in either the data directory or the fallback directory.
+type Latch struct {
+	dirs                     place.Dirs
+	lasting, temporary, word string
+}
 
 // Stop returns the latch that keeps the agent stopped.
 func Stop(d place.Dirs) Latch { return at(d, place.LatchFile, "stopped") }
@@ -30,7 +34,7 @@ func Stop(d place.Dirs) Latch { return at(d, place.LatchFile, "stopped") }
 func Drain(d place.Dirs) Latch { return at(d, place.DrainFile, "drained") }
 
 func at(d place.Dirs, name, word string) Latch {
-	return Latch{filepath.Join(d.Data, name), filepath.Join(d.Runtime, name), word}
+	return Latch{d, filepath.Join(d.Data, name), filepath.Join(d.Fallback(runtime.GOOS), name), word}
 }
 
 // Set turns the latch on.
@@ -39,7 +43,7 @@ func (l Latch) Set() error {
 	if err == nil || exists(l.lasting) {
 		return nil
 	}
-	if installation.CheckPrivate(filepath.Dir(l.temporary)) != nil || l.write(l.temporary) != nil {
+	if _, unusable := installation.PrepareFallback(l.dirs); unusable != nil || l.write(l.temporary) != nil {
 		return fmt.Errorf("cannot record that the agent is %s: %w", l.word, err)
 	}
 	return nil
@@ -57,6 +61,9 @@ func (l Latch) write(path string) error {
 // Clear turns the latch off.
 func (l Latch) Clear() error {
 	for _, path := range []string{l.temporary, l.lasting} { // Persist relies on this order
+		if path == l.temporary && installation.CheckPrivate(filepath.Dir(path)) != nil {
+			continue // a file of another account is no latch, and must not prevent a start
+		}
 		if err := durable.Remove(path); err != nil && exists(path) {
 			return fmt.Errorf("cannot record that the agent is no longer %s: %w; log in with ssh, and make the directory writable first", l.word, err)
 		}
@@ -65,15 +72,15 @@ func (l Latch) Clear() error {
 }
 
 // Present reports whether the latch is on. If the directories cannot be read, it assumes that the latch is off.
-func (l Latch) Present() bool { return l.inRuntime() || exists(l.lasting) }
+func (l Latch) Present() bool { return l.inFallback() || exists(l.lasting) }
 
-// Temporary reports whether the latch exists only in the runtime directory, which a reboot empties.
+// Temporary reports whether the latch exists only in the fallback directory, which a reboot empties.
 // The service manager does not see such a latch.
-func (l Latch) Temporary() bool { return l.inRuntime() && !exists(l.lasting) }
+func (l Latch) Temporary() bool { return l.inFallback() && !exists(l.lasting) }
 
-// inRuntime reports whether the latch file exists in the runtime directory. It ignores a file owned by another
+// inFallback reports whether the latch file exists in the fallback directory. It ignores a file owned by another
 // account, because the directory may be under /tmp, where anyone can create files.
-func (l Latch) inRuntime() bool {
+func (l Latch) inFallback() bool {
 	_, err := durable.ReadPrivate(l.temporary, 256)
 	return err == nil && installation.CheckPrivate(filepath.Dir(l.temporary)) == nil
 }

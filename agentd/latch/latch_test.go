@@ -3,6 +3,7 @@ package latch
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"fleet.example/fleet/core/place"
@@ -25,4 +26,22 @@ func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 	expect("after the repair", os.Mkdir(d.Data, 0o700), true, false)
 	expect("after a reboot", os.RemoveAll(d.Runtime), true, false)
 	expect("after a start", l.Clear(), false, false)
+}
+
+// Without systemd, the fallback directory is in a place where every account can create it.
+func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
+	data := filepath.Join(t.TempDir(), "missing")
+	d := place.Dirs{Data: data, Runtime: data + "/run"}
+	dir := d.Fallback(runtime.GOOS)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	l := Stop(d)
+	if err := l.Set(); err != nil || !l.Temporary() {
+		t.Fatalf("temporary %v, error %v", l.Temporary(), err)
+	}
+	if err := os.Chmod(dir, 0o777); err != nil {
+		t.Fatal(err)
+	}
+	if l.Present() || l.Set() == nil {
+		t.Error("a directory that other accounts can write is used")
+	}
 }

@@ -80,20 +80,17 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}()
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Socket: filepath.Join(m.Run, id+".sock"), Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
 	if o.ID == "" {
 		rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	}
 	cfg.Input, cfg.TimeoutS = o.Input, o.Timeout.Seconds()
-	cfg.ID, cfg.Socket, cfg.Token = id, rec.Socket, rec.Token
+	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
-	b, err := json.Marshal(rec)
-	if err != nil {
+	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return "", err
 	}
-	if cfg.Dir, err = m.makeDir(id, b); err != nil {
-		return "", err
-	}
+	cfg.Socket = m.socketOf(cfg.Dir)
 	if m.inReserve(cfg.Dir) {
 		cfg.Limit = min(cfg.Limit, reserveLimit)
 	}

@@ -1,41 +1,50 @@
 package session
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
-// in the data directory, it is created in the "reserve", a subdirectory of the runtime directory. A session
+// in the data directory, it is created in the "reserve", a subdirectory of place.Dirs.Fallback. A session
 // stays where it was created. The reserve is usually in memory, so its sessions keep less output.
 const (
-	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the runtime directory
-	reserveBytes = 16 << 20 // total size limit for the ended sessions in the runtime directory
+	reserveLimit = 4 << 20  // output limit, in bytes, for a session stored in the reserve
+	reserveBytes = 16 << 20 // total size limit for the ended sessions in the reserve
 
 	// A session needs this many free bytes and inodes to start and to record its exit status.
 	neededBytes  = 256 << 10
 	neededInodes = 16
 )
 
-func (m *Manager) reserveDir() string { return filepath.Join(m.Run, "reserve") }
+// Dirs returns the directories of the installation.
+func (m *Manager) Dirs() place.Dirs { return place.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run} }
+
+func (m *Manager) fallback() string { return m.Dirs().Fallback(runtime.GOOS) }
+
+func (m *Manager) reserveDir() string { return filepath.Join(m.fallback(), "reserve") }
 
 // usesReserve reports whether there may be sessions in reserveDir, the fallback for a full or read-only disk.
 func (m *Manager) usesReserve() bool {
 	m.findReserve.Do(func() {
-		if installation.CheckPrivate(m.reserveDir()) == nil { // under /tmp, another account could have created it
+		if _, err := os.Lstat(m.reserveDir()); err == nil {
 			m.hasReserve.Store(true)
 		}
 	})
-	return m.hasReserve.Load()
+	// Check the owner each time: after a cleaner has removed the directory, another account can create it.
+	return m.hasReserve.Load() && installation.CheckPrivate(m.fallback()) == nil
 }
 
 // dirOf returns the directory of a session.
@@ -51,6 +60,22 @@ func (m *Manager) dirOf(id string) string {
 
 // inReserve reports whether a session is stored in reserveDir, the fallback for a full or read-only disk.
 func (m *Manager) inReserve(dir string) bool { return filepath.Dir(dir) == m.reserveDir() }
+
+// socketOf returns the path of the socket of the session in dir.
+func (m *Manager) socketOf(dir string) string {
+	parent := m.Run
+	if m.inReserve(dir) {
+		parent = m.fallback()
+	}
+	return filepath.Join(parent, filepath.Base(dir)+".sock")
+}
+
+// remove deletes the files of a session.
+func (m *Manager) remove(id string) error {
+	dir := m.dirOf(id)
+	os.Remove(m.socketOf(dir))
+	return os.RemoveAll(dir)
+}
 
 // ids lists all sessions.
 func (m *Manager) ids() (ids []string, _ error) {
@@ -73,22 +98,22 @@ func (m *Manager) ids() (ids []string, _ error) {
 }
 
 // makeDir creates a session's directory and writes the session record into it.
-func (m *Manager) makeDir(id string, record []byte) (string, error) {
+func (m *Manager) makeDir(r record) (string, error) {
 	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
 		m.Sweep(time.Now())
 	}
 	if !nearlyFull(filepath.Dir(m.Dir)) {
-		if dir, err := makeDirIn(m.Dir, id, record); err == nil {
+		if dir, err := m.makeDirIn(m.Dir, r); err == nil {
 			return dir, nil
 		}
 	}
-	if installation.CheckPrivate(m.Run) == nil && !nearlyFull(m.Run) {
+	if fallback, err := installation.PrepareFallback(m.Dirs()); err == nil && !nearlyFull(fallback) {
 		m.hasReserve.Store(true)
-		if dir, err := makeDirIn(m.reserveDir(), id, record); err == nil {
+		if dir, err := m.makeDirIn(m.reserveDir(), r); err == nil {
 			return dir, nil
 		}
 	}
-	dir, err := makeDirIn(m.Dir, id, record) // the remaining space, or root's reserved blocks, may still be enough
+	dir, err := m.makeDirIn(m.Dir, r) // the remaining space, or root's reserved blocks, may still be enough
 	if err != nil {
 		return "", fmt.Errorf("cannot create session directory: %w", err)
 	}
@@ -102,16 +127,21 @@ func nearlyFull(dir string) bool {
 	return unix.Statfs(dir, &st) == nil && (st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes || st.Files > 0 && st.Ffree < neededInodes)
 }
 
-func makeDirIn(parent, id string, record []byte) (string, error) {
+func (m *Manager) makeDirIn(parent string, r record) (string, error) {
+	dir := filepath.Join(parent, r.ID)
+	r.Socket = m.socketOf(dir)
+	b, err := json.Marshal(r)
+	if err != nil {
+		return "", err
+	}
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}
-	dir := filepath.Join(parent, id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}
 	// The record is not synced: a power failure ends the session anyway.
-	err := os.WriteFile(filepath.Join(dir, recordFile), record, 0o600)
+	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
 	if err != nil {
 		os.RemoveAll(dir)
 	}

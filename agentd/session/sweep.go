@@ -96,10 +96,9 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		if age < keepAge && (fits || last) {
 			continue
 		}
-		if err := os.RemoveAll(m.dirOf(e.id)); err != nil {
+		if err := m.remove(e.id); err != nil {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}
-		os.Remove(filepath.Join(m.Run, e.id+".sock"))
 	}
 }
 

@@ -3,8 +3,6 @@ package session
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"fleet.example/fleet/agentd/shim"
 )
@@ -75,8 +73,7 @@ func (m *Manager) Forget(workspace string) error {
 		if r, err := m.load(id); err != nil || r.Workspace != workspace {
 			continue
 		}
-		errs = append(errs, os.RemoveAll(m.dirOf(id)))
-		os.Remove(filepath.Join(m.Run, id+".sock"))
+		errs = append(errs, m.remove(id))
 	}
 	return errors.Join(errs...)
 }

@@ -18,6 +18,7 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -135,8 +136,10 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 		return "", &wire.Refusal{Code: wire.CodeToolMissing, Msg: fmt.Sprintf("cannot run the workspace's shell: %v", err)}
 	}
 	file, err := writeScript(filepath.Join(m.Dir, recordsDir), what, text)
-	if err != nil && installation.CheckPrivate(m.Run) == nil {
-		file, err = writeScript(m.Run, what, text)
+	if err != nil {
+		if dir, unusable := installation.PrepareFallback(place.Dirs{Data: filepath.Dir(m.Dir), Runtime: m.Run}); unusable == nil {
+			file, err = writeScript(dir, what, text)
+		}
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot write the script: %w", err)

@@ -11,9 +11,16 @@ import (
 
 func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
 	t.Parallel()
+	for _, manager := range []string{"systemd", "plain"} { // with plain, the runtime directory is on the broken disk too
+		t.Run(manager, func(t *testing.T) { repairBrokenDisk(t, manager) })
+	}
+}
+
+func repairBrokenDisk(t *testing.T, manager string) {
+	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", HomeBytes: 128 << 20}}})
-	w.install(h, "dana", "box")
+	w.install(h, "dana", "box", "--service-manager", manager)
 	lifecycle := func(want string) {
 		t.Helper()
 		w.poll("the lifecycle "+want, func() error {
@@ -24,9 +31,9 @@ func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
 		})
 	}
 	for _, disk := range []struct{ name, damage, repair string }{
-		{"full", "! cat /dev/zero >fill", "rm fill"},
-		{"without inodes", "mount -o remount,nr_inodes=300 $PWD; mkdir fill; ! touch $(seq -f fill/%g 300)", "rm -r fill"},
-		{"not writable", "chmod -R a-w .local", "chmod -R u+w .local"},
+		{"full", "! cat /dev/zero >>fill", "rm fill"},
+		{"without inodes", "mount -o remount,nr_inodes=300 $PWD; mkdir -p fill; ! touch $(seq -f fill/%g 300)", "rm -r fill"},
+		{"read-only", "mount --bind $PWD $PWD; mount -o remount,bind,ro $PWD", "mount -o remount,bind,rw $PWD"},
 	} {
 		t.Log("the disk is", disk.name)
 		w.sh(h, "root", "cd /home/dana; "+disk.damage)
@@ -43,9 +50,12 @@ func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "kept"))
 		w.must("fleet", "stop", "box")
 		lifecycle(wire.LifecycleStopped)
+		w.sh(h, "root", "cd /home/dana; "+disk.damage) // take the space that the agent has freed
 		w.must("fleet", "start", "box")
 		lifecycle(wire.LifecycleRunning)
 		w.prints("kept", "attach", "box", session)
 		w.sh(h, "root", "cd /home/dana; "+disk.repair)
 	}
+	w.must("fleet", "uninstall", "box")
+	w.nothing(h, "root", "ls /dev/shm")
 }

@@ -127,7 +127,7 @@ echo "$w $s"`
 
 // requireNoWork returns an error if an uninstall would delete somebody's work.
 func (r *run) requireNoWork(ctx context.Context, machine string) error {
-	b, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, r.ownSession, r.dirs.Runtime}, Body: workScript})
+	b, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, r.ownSession, r.dirs.Fallback(r.facts.GOOS)}, Body: workScript})
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
@@ -191,17 +191,22 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 // removeFiles removes the files of the installation. Sessions that still run keep their
 // open files but lose their directory.
 func (r *run) removeFiles(ctx context.Context) (bool, string, error) {
+	fallback := r.dirs.Fallback(r.facts.GOOS)
+	if fallback == r.dirs.Runtime {
+		fallback = ""
+	}
 	// A custom runtime directory may contain unrelated files, so it must not be removed.
 	if path.Base(path.Dir(r.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
 		r.dirs.Runtime = r.dirs.Data
 	}
-	s := ssh.Script{Args: []string{r.dirs.Data, r.dirs.Runtime}, Body: `
+	s := ssh.Script{Args: []string{r.dirs.Data, r.dirs.Runtime, fallback}, Body: `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 rm -rf -- "$1" "$2" 2>/dev/null || {
   # Some directories, such as those of Go's module cache, are not writable for their owner.
   find "$1" -type d ! -perm -700 -exec chmod u+rwx {} \; 2>/dev/null
   rm -rf -- "$1" "$2" || exit 1
 }
+[ -z "$3" ] || rm -rf -- "$3" 2>/dev/null # fails if another account has created it
 rmdir -- "$(dirname "$1")" 2>/dev/null
 true`}
 	if _, err := r.remote.RunOK(ctx, r.scope == place.System, s); err != nil {

@@ -132,10 +132,28 @@ func Resolve(f Facts) (Dirs, error) {
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
 func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
+// Fallback returns the directory for the files that a full or read-only data directory cannot take. That is the
+// runtime directory, unless it is inside the data directory. In that case, another account may create the
+// fallback directory first, so callers must check its owner.
+func (d Dirs) Fallback(goos string) string {
+	switch {
+	case d.Runtime != d.Data+"/run":
+		return d.Runtime
+	case goos == "linux":
+		return "/dev/shm/fleet-agent-" + d.short() // in a container, /tmp is on the same disk as the home
+	}
+	return SharedRuntime + d.short()
+}
+
+// short returns a few characters that distinguish the installation from others on its host.
+func (d Dirs) short() string {
+	sum := sha256.Sum256([]byte(d.Data))
+	return hex.EncodeToString(sum[:4])
+}
+
 // userDirs fills in d.Runtime for a user-scope installation.
 func userDirs(d Dirs, f Facts) Dirs {
-	sum := sha256.Sum256([]byte(d.Data))
-	short := hex.EncodeToString(sum[:4])
+	short := d.short()
 	switch {
 	case f.RunUser:
 		d.Runtime = fmt.Sprintf("/run/user/%d/fleet-agent-%s", f.UID, short)

@@ -28,21 +28,33 @@ started() {
 # alive FILE succeeds if the process in this file is running. It sets pid.
 alive() {
 	pid=
-	# shellcheck disable=SC2034
-	read -r pid token 2>/dev/null <"$1" || return 1
+	if [ -L "$1" ]; then
+		token=$(readlink "$1") || return 1
+		pid=${token%% *} token=${token#* }
+	else
+		read -r pid token 2>/dev/null <"$1" || return 1
+	fi
 	case $pid in '' | *[!0-9]*) pid=; return 1 ;; esac
 	[ -n "$token" ] && [ "$(started "$pid")" = "$token" ]
 }
 
+# note PID FILE stores a process in a new file. On a full disk it makes a symbolic link
+# instead, because a short link needs no disk block.
+note() {
+	set -- "$1 $(started "$1")" "$2"
+	rm -f "$2"
+	echo "$1" >"$2" || ln -sf "$1" "$2"
+}
+
 record() { # record PID FILE
-	echo "$1 $(started "$1")" >"$2.new" && mv -f "$2.new" "$2"
+	note "$1" "$2.new" && mv -f "$2.new" "$2"
 }
 
 # claim makes this process the supervisor, unless there is one. Creating the link is
 # atomic. A process that removes an outdated link checks again what it has removed.
 claim() {
 	mine=$state.pid.$$
-	echo "$$ $(started $$)" >"$mine" || return 1
+	note $$ "$mine" || return 1
 	tries=0
 	until ln "$mine" "$state.pid" 2>/dev/null; do
 		tries=$((tries + 1))
@@ -167,7 +179,7 @@ status() {
 	fi
 	# Read the exit code last, because it is written before the supervisor exits.
 	code=-
-	[ ! -r "$state.exit" ] || read -r code <"$state.exit"
+	[ ! -r "$state.exit" ] || read -r code <"$state.exit" || code=-
 	case $now:$code in stopped:- | stopped:0 | stopped:143) ;; stopped:*) now=failed ;; esac
 	echo "$now $pid $code"
 }
