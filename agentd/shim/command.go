@@ -34,9 +34,9 @@ type command struct {
 	tty   *os.File
 	outs  []*os.File // files from which the command's output is read, stdout first
 
-	mu      sync.Mutex
-	reaped  bool
-	overdue bool // the command has exceeded its time limit
+	mu     sync.Mutex
+	reaped bool
+	killAt time.Time // when the process group gets SIGKILL; zero until the command exceeds its time limit
 }
 
 // startFailure returns the exit record of a command that could not be started, with the exit
@@ -195,10 +195,11 @@ func lookPath(name, cwd string, env []string) (string, error) {
 func (c *command) wait() wire.SessionExit {
 	awaitExit(c.cmd.Process.Pid)
 	c.mu.Lock()
-	c.killRest()
 	c.reaped = true
 	err := c.cmd.Wait()
+	killAt := c.killAt
 	c.mu.Unlock()
+	awaitGroup(c.cmd.Process.Pid, killAt)
 	e := wire.SessionExit{At: wire.Time{Time: time.Now()}}
 	st := c.cmd.ProcessState
 	if st == nil {

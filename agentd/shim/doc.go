@@ -15,7 +15,7 @@
 //     missing and nobody holds the lock, the session host was killed. Clients are then told that
 //     the result of the command is unknown.
 //   - Signals. The command's process group is signalled only until its leader is reaped, so a
-//     reused PID is never hit.
+//     reused PID is never hit. The only exception is the end of a time limit (see awaitGroup).
 //   - Reuse. A session host has one session at a time. Before it accepts another, it releases the previous
 //     session's lock and cleans up all of that session's descriptors, goroutines, connections and settings. The
 //     commands are therefore as separate as any two processes of one account.

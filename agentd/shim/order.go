@@ -33,7 +33,7 @@ func (c *command) limit(d time.Duration) (stop func()) {
 	}
 	term := time.AfterFunc(d, func() {
 		c.mu.Lock()
-		c.overdue = true
+		c.killAt = time.Now().Add(killAfter)
 		c.mu.Unlock()
 		c.signal("TERM")
 	})
@@ -44,10 +44,15 @@ func (c *command) limit(d time.Duration) (stop func()) {
 	}
 }
 
-// killRest kills the remaining processes of a command that exceeded its time limit. The caller holds the
-// mutex, and has not reaped the command yet. This guarantees that the process group ID has not been reused.
-func (c *command) killRest() {
-	if c.overdue {
-		unix.Kill(-c.cmd.Process.Pid, unix.SIGKILL)
+// awaitGroup gives the other processes of a command that exceeded its time limit until killAt to end, and then
+// kills them. A shell exits at once after SIGTERM, while its children may still clean up. The ID of a process
+// group is not reused while the group has a member.
+func awaitGroup(group int, killAt time.Time) {
+	for !killAt.IsZero() && unix.Kill(-group, 0) == nil {
+		if !time.Now().Before(killAt) {
+			unix.Kill(-group, unix.SIGKILL)
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
 	}
 }

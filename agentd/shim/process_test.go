@@ -413,3 +413,14 @@ func TestReplayReportsUnreadableSpool(t *testing.T) {
 		t.Fatalf("%c %s, %v", kind, p, err)
 	}
 }
+
+func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
+	// The session host sends SIGTERM after a second. A child that has not set its trap by then dies at once, and
+	// prints nothing.
+	child := `trap 'while kill -0 $PPID; do sleep 0.01; done; echo cleaned; exit' TERM; printf "began "; sleep 1000 & wait`
+	h := startSession(t, func(c *shim.Config) { c.TimeoutS = 1 }, "sh", "-c", `sh -c "$0" 2>/dev/null; exit 0`, child)
+	out, exit := h.attached(frame.AttachRequest{}).followed(t)
+	if got := string(out); got != "began cleaned\n" && got != "" || exit.Signal != "TERM" {
+		t.Errorf("got %q, %+v", out, exit)
+	}
+}
