@@ -84,7 +84,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if o.ID == "" {
 		rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	}
-	cfg.Input, cfg.TimeoutS = o.Input, o.Timeout.Seconds()
+	cfg.Input, cfg.TimeoutS, cfg.Tied = o.Input, o.Timeout.Seconds(), o.ID != ""
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
 	if cfg.Dir, err = m.makeDir(rec); err != nil {

@@ -34,6 +34,8 @@ type command struct {
 	tty   *os.File
 	outs  []*os.File // files from which the command's output is read, stdout first
 
+	release func() // see tie; nil unless Config.Tied is set
+
 	mu     sync.Mutex
 	reaped bool
 	killAt time.Time // when the process group gets SIGKILL; zero until the command exceeds its time limit
@@ -200,6 +202,9 @@ func (c *command) wait() wire.SessionExit {
 	killAt := c.killAt
 	c.mu.Unlock()
 	awaitGroup(c.cmd.Process.Pid, killAt)
+	if c.release != nil {
+		c.release()
+	}
 	e := wire.SessionExit{At: wire.Time{Time: time.Now()}}
 	st := c.cmd.ProcessState
 	if st == nil {

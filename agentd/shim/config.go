@@ -42,6 +42,7 @@ type Config struct {
 
 	Input    []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
+	Tied     bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
 }
 
 // byteStrings is a list of strings that are not always valid UTF-8. They are encoded in base64, because JSON

@@ -13,3 +13,26 @@ func enlargePipe(f *os.File, n int) {
 		raw.Control(func(fd uintptr) { unix.FcntlInt(fd, unix.F_SETPIPE_SZ, n) })
 	}
 }
+
+// tie makes the kernel kill a process group if this process dies before it calls release. When one end of a
+// pipe is closed, the kernel signals the owner of the other end (see fcntl(2)). Both ends get the group as their
+// owner, because an exiting process closes them in no defined order. If there is no pipe, the group is not tied.
+func tie(group int) (release func()) {
+	var ends [2]int
+	if unix.Pipe2(ends[:], unix.O_CLOEXEC) != nil {
+		return func() {}
+	}
+	set := func(command, value int) {
+		for _, fd := range ends {
+			unix.FcntlInt(uintptr(fd), command, value)
+		}
+	}
+	set(unix.F_SETOWN, -group)
+	set(unix.F_SETSIG, int(unix.SIGKILL))
+	set(unix.F_SETFL, unix.O_ASYNC)
+	return func() {
+		set(unix.F_SETFL, 0)
+		unix.Close(ends[0])
+		unix.Close(ends[1])
+	}
+}
