@@ -167,6 +167,9 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 		if s.Order != "input" {
 			continue
 		}
+		if len(s.Argv) != 3 {
+			t.Errorf("the session has the command %q", s.Argv)
+		}
 		var out bytes.Buffer
 		if _, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out}); err != nil {
 			t.Fatal(err)

@@ -81,9 +81,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
-	if o.ID == "" {
-		rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
-	}
+	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	cfg.Input, cfg.TimeoutS, cfg.Tied = o.Input, o.Timeout.Seconds(), o.ID != ""
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))

@@ -88,7 +88,7 @@ type Manager struct {
 }
 
 // record is the content of the file "record" in a session's directory. It never contains the
-// environment of the command, or the arguments of an order. Older agents ignore unknown fields.
+// environment or the input of the command. Older agents ignore unknown fields.
 type record struct {
 	ID              string    `json:"id"`
 	Argv0           string    `json:"argv0"`

@@ -59,8 +59,8 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 
 	// A computer that does not know the command asks the machine.
 	w.sys("find", w.dir+"/home", "-name", "m_*.backup", "-delete")
-	if out := w.must("fleet", "order", "show", "backup"); !strings.Contains(out, "program:   sh\n") {
-		t.Errorf("want the program of the order, got %s", out)
+	if out := w.must("fleet", "order", "show", "backup"); !strings.Contains(out, "command:   sh -s\n") {
+		t.Errorf("want the command of the order, got %s", out)
 	}
 
 	// The machine decides whose orders it accepts.

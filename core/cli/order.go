@@ -41,8 +41,8 @@ expired. An interrupted order was started, but its result is not known.`,
 		Sub: []*command.Command{
 			orderSubmitCommand(), orderListCommand(),
 			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow(reach),
-				Help: "Only the computer on which the order was submitted knows its command. That computer keeps the command for 30 days. " +
-					"Elsewhere, without --json, fleet asks a linked machine which program the order has started. The machine keeps no arguments."},
+				Help: "The plane does not know the command of an order. The computer on which the order was submitted keeps it for 30 days. " +
+					"Elsewhere, fleet asks a linked machine over SSH. The machine keeps up to 8 KiB of the command, as long as its output."},
 			orderWaitCommand(),
 			{Name: "cancel", Args: "ORDER", Summary: "cancel an order that waits", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderCancel,
 				Help: "An order that the machine has already claimed cannot be cancelled. To end its command, use fleet kill."},
@@ -217,20 +217,21 @@ func orderName(o wire.OrderRecord) string { return shown(o.MachineName, o.Machin
 func orderShow(reach Reach) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		return onOrder(ctx, c, func(_ *operator.Plane, _ *planeclient.Client, o wire.OrderRecord) error {
-			if err := printOrder(c, o); err != nil || len(o.Argv) > 0 || o.StartedAt == nil || c.WantsJSON() {
-				return err
+			if len(o.Argv) == 0 && o.StartedAt != nil {
+				if err := askForCommand(ctx, c, reach, &o); ctx.Err() != nil {
+					return ctx.Err()
+				} else if err != nil {
+					c.Notef("cannot ask the machine for the command of the order: %s", err)
+				}
 			}
-			if err := printProgram(ctx, c, reach, o); err != nil && ctx.Err() == nil {
-				c.Notef("cannot ask the machine which program the order started: %s", err)
-			}
-			return ctx.Err()
+			return printOrder(c, o)
 		})
 	}
 }
 
-// printProgram prints the name of the program that an order started, which it gets from the machine over SSH.
-// The timeout is short, because the machine may be offline.
-func printProgram(ctx context.Context, c *command.Call, reach Reach, o wire.OrderRecord) error {
+// askForCommand sets the command of a started order, which it gets from the machine over SSH. The timeout is
+// short, because the machine may be offline.
+func askForCommand(ctx context.Context, c *command.Call, reach Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	m, err := reach.Find(ctx, c, o.Machine)
@@ -242,13 +243,13 @@ func printProgram(ctx context.Context, c *command.Call, reach Reach, o wire.Orde
 		if err != nil {
 			return err
 		}
-		for _, s := range list.Sessions {
-			if s.Order == o.ID {
-				_, err = c.Stdout.Printf("%-10s %s\n", "program:", s.Argv0)
-				break
+		if i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == o.ID }); i >= 0 {
+			o.ArgvCut = list.Sessions[i].ArgvCut
+			for _, word := range list.Sessions[i].Argv {
+				o.Argv = append(o.Argv, wire.Exact(word))
 			}
 		}
-		return err
+		return nil
 	})
 }
 
@@ -285,7 +286,10 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.Exit != nil {
 		row("exit", "%d", *o.Exit)
 	}
-	if len(o.Argv) > 0 {
+	switch {
+	case o.ArgvCut:
+		row("command", "%s…", commandLine(o.Argv))
+	case len(o.Argv) > 0:
 		row("command", "%s", commandLine(o.Argv))
 	}
 	row("submitted", "%s by %s", o.SubmittedAt, o.Submitter)

@@ -129,7 +129,8 @@ type OrderRecord struct {
 	Alone       bool   `json:"alone,omitempty"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
-	Argv []Exact `json:"argv,omitempty"`
+	Argv    []Exact `json:"argv,omitempty"`
+	ArgvCut bool    `json:"argv_cut,omitempty"` // Argv comes from the machine, which keeps only the start of a long command
 }
 
 // Orders answers GET /v1/orders.
