@@ -159,7 +159,7 @@ func onOrder(ctx context.Context, c *command.Call, f func(*operator.Plane, *plan
 		return err
 	}
 	defer client.Close()
-	o, err := findOrder(ctx, client, c.Arg(0))
+	o, err := findOrder(ctx, p, client, c.Arg(0))
 	if err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func onOrder(ctx context.Context, c *command.Call, f func(*operator.Plane, *plan
 }
 
 // findOrder looks up an order that is given as ID or MACHINE/ID.
-func findOrder(ctx context.Context, client *planeclient.Client, word string) (wire.OrderRecord, error) {
+func findOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (wire.OrderRecord, error) {
 	var none wire.OrderRecord
 	machine, id, named := strings.Cut(word, "/")
 	if !named {
@@ -178,7 +178,7 @@ func findOrder(ctx context.Context, client *planeclient.Client, word string) (wi
 		return none, fault.Usagef("%q is not the ID of an order: %s", id, orderIDForm)
 	}
 	if named {
-		machine, err := orderMachine(ctx, client, machine)
+		machine, err := orderMachine(ctx, p, client, machine)
 		if err != nil {
 			return none, err
 		}
@@ -203,12 +203,33 @@ func findOrder(ctx context.Context, client *planeclient.Client, word string) (wi
 
 // orderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
 // which would fail for a deleted machine.
-func orderMachine(ctx context.Context, client *planeclient.Client, word string) (string, error) {
+func orderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (string, error) {
 	if wire.IsMachineID(word) {
 		return word, nil
 	}
-	m, err := fanout.AtPlane(ctx, client, word, false)
+	m, err := MachineForOrders(ctx, p, client, word)
 	return m.ID, err
+}
+
+// MachineForOrders asks the plane which machine a word names. A token that has only the scope "order" cannot
+// look up machines. The word must then be an exact name or ID that this computer knows.
+func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
+	l, addressed, local := p.FindAddressed(word)
+	// If this computer knows the name, the plane must not turn it into the prefix of another one (R37).
+	m, err := fanout.AtPlane(ctx, client, word, addressed || local != nil)
+	if err == nil || fault.Of(err).Code != wire.CodeForbidden {
+		return fanout.Machine{ID: m.ID, Name: m.Name}, err
+	}
+	if !addressed && local == nil {
+		var links []operator.Link
+		if links, local = p.Links(); local == nil {
+			l, addressed, local = operator.FindLink(links, word, true)
+		}
+	}
+	if !addressed && local == nil {
+		local = fault.Of(err).WithHint("without the scope read, use the exact name of a machine that is linked or known to fleet host audience")
+	}
+	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
 }
 
 // orderName returns MACHINE/ID.

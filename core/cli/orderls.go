@@ -54,7 +54,7 @@ func orderList(ctx context.Context, c *command.Call) error {
 	}
 	defer client.Close()
 	if c.IsSet("machine") {
-		if f.Machine, err = orderMachine(ctx, client, c.String("machine")); err != nil {
+		if f.Machine, err = orderMachine(ctx, p, client, c.String("machine")); err != nil {
 			return err
 		}
 	}

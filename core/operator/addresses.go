@@ -29,6 +29,24 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 	return a, durable.ReadJSON(filepath.Join(p.dir, addressDir, machine), &a)
 }
 
+// FindAddressed returns the machine that has this exact name or ID among those with a stored order address.
+// Only the fields Machine and Name of the result are set.
+func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
+	files, err := os.ReadDir(filepath.Join(p.dir, addressDir))
+	if err != nil && !os.IsNotExist(err) {
+		return l, false, err
+	}
+	var all []Link
+	for _, f := range files {
+		a, err := p.Address(f.Name())
+		if err != nil {
+			return l, false, err
+		}
+		all = append(all, Link{Machine: f.Name(), Name: a.Name})
+	}
+	return FindLink(all, word, true)
+}
+
 // KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
 func (p *Plane) KeepAddress(machine string, a Address) error {
 	if !wire.IsMachineID(machine) {

@@ -92,11 +92,10 @@ func (s *submitter) find(ctx context.Context, _ *command.Call, word string) (fan
 	if found {
 		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, nil
 	}
-	row, err := fanout.AtPlane(ctx, s.client, word, false)
+	m, err := cli.MachineForOrders(ctx, s.plane, s.client, word)
 	if err != nil {
-		return fanout.Machine{}, err
+		return m, err
 	}
-	m := fanout.Machine{ID: row.ID, Name: row.Name}
 	a, err := s.plane.Address(m.ID)
 	if err != nil {
 		return m, err

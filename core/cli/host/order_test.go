@@ -17,6 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -38,6 +39,7 @@ type orderWorld struct {
 	env      map[string]string
 	keyFile  string
 	audience string
+	noRead   bool // the token has only the scope "order"
 }
 
 func newOrderWorld(t *testing.T) *orderWorld {
@@ -55,6 +57,12 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+wire.PathMachines, func(out http.ResponseWriter, r *http.Request) {
+		if w.noRead {
+			out.Header().Set("Content-Type", "application/json")
+			out.WriteHeader(http.StatusForbidden)
+			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeForbidden}})
+			return
+		}
 		answer(out, wire.Machines{Schema: wire.SchemaMachines, Machines: slices.DeleteFunc([]wire.Machine{w.laptop, w.server}, func(m wire.Machine) bool {
 			return !strings.HasPrefix(m.Name, r.FormValue("match"))
 		})})
@@ -265,6 +273,36 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	w.laptop.Name, w.server.Name = "server", "laptop"
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "rm", "-r", "scratch"); exit != fault.Refused || !strings.Contains(errOut, `this computer knows it as "server"`) || len(w.got) > 0 {
 		t.Errorf("exit %d: %s", exit, errOut)
+	}
+
+	w.laptop.Name, w.server.Name = "hidden", "laptop2"
+	if err := w.plane.KeepAddress(w.server.ID, operator.Address{Name: "laptop2", Value: w.address()}); err != nil {
+		t.Fatal(err)
+	}
+	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.NotFound || len(w.got) > 0 {
+		t.Errorf("a known name is taken as a prefix: exit %d: %s", exit, errOut)
+	}
+}
+
+func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
+	w := newOrderWorld(t)
+	w.noRead = true
+	if err := w.plane.KeepAddress(w.server.ID, operator.Address{Name: "server", Value: w.address()}); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.plane.SaveLink(t.Context(), operator.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {
+		t.Errorf("exit %d: %s", exit, errOut)
+	}
+	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "without the scope read") {
+		t.Errorf("exit %d: %s", exit, errOut)
+	}
+	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: cli.Commands("1")}
+	var out bytes.Buffer
+	if exit := app.Main([]string{"fleet", "order", "wait", "laptop/x"}, command.IO{Stdout: &out, Stderr: &out, Getenv: w.getenv}); exit != 7 {
+		t.Errorf("exit %d: %s", exit, &out)
 	}
 }
 
