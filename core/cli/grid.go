@@ -133,11 +133,14 @@ func (t *grid) write(s screen) error {
 		for i, c := range cells {
 			text := fit(c.text, widths[i])
 			if text != "" {
+				if i > 0 {
+					want = max(want, at+gap)
+				}
 				b.WriteString(strings.Repeat(" ", want-at))
 				b.WriteString(s.paint(text, c.shade))
 				at = want + utf8.RuneCountInString(text)
 			}
-			want += widths[i] + gap
+			want += min(widths[i], command.MaxColumn) + gap
 		}
 		b.WriteByte('\n')
 	}

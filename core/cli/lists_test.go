@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"context"
 	"math"
 	"os"
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -19,7 +21,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		}
 	}
 	count, last := 0, math.MaxInt
-	err := s.each(func(m *wire.Machine) error {
+	err := s.each(func(m *wire.Machine, _ int) error {
 		if m.Capacity.CPUs >= last {
 			t.Errorf("%d follows %d", m.Capacity.CPUs, last)
 		}
@@ -37,5 +39,36 @@ func TestOverviewFitsInTenLines(t *testing.T) {
 		FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
 	if len(rows) != 8 { // one line comes before the rows, and one after
 		t.Error(rows)
+	}
+}
+
+// A plane that was taken over can send rows of a megabyte.
+func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
+	huge := strings.Repeat("x", 100_000)
+	rows := [][]string{{huge, "last"}}
+	for range 100 {
+		rows = append(rows, []string{"a", "b"})
+	}
+	var out strings.Builder
+	run := func(_ context.Context, c *command.Call) error {
+		l := newLongList(c, func(rows [][]string) *grid {
+			g := &grid{head: []string{"A", "B"}}
+			for _, r := range rows {
+				g.add(words(r...)...)
+			}
+			return g
+		})
+		if err := l.add(&rows[0], tableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
+			t.Errorf("the huge row is not printed at once: %v", err)
+		}
+		for i := range rows[1:] {
+			l.add(&rows[1+i], 1)
+		}
+		l.end(nil, "")
+		return c.Stdout.Columns(rows)
+	}
+	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "ls", Run: run}}}
+	if exit := app.Main([]string{"fleet", "ls"}, command.IO{Stdout: &out, Stderr: &out}); exit != 0 || out.Len() > 3*len(huge) {
+		t.Errorf("exit %d after %d bytes", exit, out.Len())
 	}
 }

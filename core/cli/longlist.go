@@ -8,8 +8,12 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// tableRows is how many rows of a long table are aligned and printed together.
-const tableRows = 5000
+// A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
+// tableMemory bytes.
+const (
+	tableRows   = 5000
+	tableMemory = 64 << 20
+)
 
 // longList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
 // document that Call.Print would print. After an error, the document is left unterminated, so that no program
@@ -26,6 +30,7 @@ type longList[T any] struct {
 	enc         *json.Encoder // writes to the "text" buffer
 	table       func([]T) *grid
 	held        []T   // rows of the table that were not printed yet
+	memory      int   // approximate size of the held rows, in bytes
 	printed     *grid // the last batch of rows printed; supplies the column widths
 }
 
@@ -39,16 +44,17 @@ func newLongList[T any](c *command.Call, table func([]T) *grid) *longList[T] {
 	return l
 }
 
-func (l *longList[T]) add(row *T) (err error) {
+// add prints a row, possibly later. "memory" is the row's approximate size in bytes.
+func (l *longList[T]) add(row *T, memory int) (err error) {
 	switch l.count++; {
 	case l.lines:
 		err = l.addLine(row)
 	case l.json:
 		err = l.addElement(row)
 	default:
-		l.held = append(l.held, *row)
+		l.held, l.memory = append(l.held, *row), l.memory+memory
 	}
-	if err == nil && (len(l.held) == tableRows || l.text.Len() >= 60<<10) {
+	if err == nil && (len(l.held) == tableRows || l.memory >= tableMemory || l.text.Len() >= 60<<10) {
 		err = l.flush()
 	}
 	return err
@@ -84,7 +90,8 @@ func (l *longList[T]) flush() error {
 	}
 	g := l.table(l.held)
 	g.follow(l.printed)
-	l.printed, l.held = g, l.held[:0]
+	clear(l.held)
+	l.printed, l.held, l.memory = g, l.held[:0], 0
 	return g.write(screenOf(l.call))
 }
 

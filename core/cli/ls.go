@@ -56,7 +56,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 				if c.Bool("watch") {
 					return watchMachines(ctx, c, view, fetch)
 				}
-				return printMachines(c, view, func(each func(wire.Machines) error) error {
+				return printMachines(c, view, func(each func(wire.Machines, int) error) error {
 					if len(c.Args) == 0 {
 						return p.EachPage(ctx, f, each)
 					}
@@ -64,7 +64,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 					if err != nil {
 						return err
 					}
-					return each(list)
+					return each(list, 0) // the whole list is in memory already
 				})
 			})
 		}}
@@ -79,15 +79,15 @@ func noteRefused(c *command.Call, list wire.Machines) {
 }
 
 // printMachines prints a machine list page by page, as the pages arrive.
-func printMachines(c *command.Call, view listView, pages func(each func(wire.Machines) error) error) error {
+func printMachines(c *command.Call, view listView, pages func(each func(page wire.Machines, memory int) error) error) error {
 	out := newLongList(c, view.grid)
 	sorter := &roomSorter{view: view, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.add
 	if view.room != nil {
-		add = sorter.add
+		add = func(m *wire.Machine, _ int) error { return sorter.add(m) }
 	}
-	err := pages(func(page wire.Machines) error {
+	err := pages(func(page wire.Machines, memory int) error {
 		if out.head == nil {
 			noteRefused(c, page)
 			out.head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
@@ -96,7 +96,7 @@ func printMachines(c *command.Call, view listView, pages func(each func(wire.Mac
 			if out.lines {
 				page.Machines[i].Schema = wire.SchemaMachine
 			}
-			if err := add(&page.Machines[i]); err != nil {
+			if err := add(&page.Machines[i], memory/len(page.Machines)); err != nil {
 				return err
 			}
 		}

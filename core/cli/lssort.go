@@ -68,7 +68,7 @@ func (s *roomSorter) spill() (err error) {
 }
 
 // each calls f for every machine, starting with the most spare capacity. Ties keep their original order.
-func (s *roomSorter) each(f func(*wire.Machine) error) error {
+func (s *roomSorter) each(f func(m *wire.Machine, size int) error) error {
 	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.room, a.room), cmp.Compare(a.start, b.start)) })
 	var m wire.Machine
 	for _, row := range s.rows {
@@ -81,7 +81,7 @@ func (s *roomSorter) each(f func(*wire.Machine) error) error {
 		if err := quickjson.Decode(b, &m); err != nil {
 			return err
 		}
-		if err := f(&m); err != nil {
+		if err := f(&m, len(b)); err != nil {
 			return err
 		}
 	}

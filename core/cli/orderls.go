@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	ufcli "github.com/urfave/cli/v2"
@@ -63,7 +62,8 @@ func orderList(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	list := wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}}
-	err = client.EachOrder(ctx, f, func(o wire.OrderRecord, _ int) error {
+	memory := 0
+	err = client.EachOrder(ctx, f, func(o wire.OrderRecord, size int) error {
 		if selected && !wanted[o.Machine] {
 			return nil
 		}
@@ -72,8 +72,9 @@ func orderList(ctx context.Context, c *command.Call) error {
 			o.Schema = wire.SchemaOrder
 			return c.Print(o)
 		}
-		if list.Orders = append(list.Orders, o); len(list.Orders) > maxOrderTable {
-			return fault.New(fault.Failure, wire.CodeTooLarge, "there are more than %d orders", maxOrderTable).
+		list.Orders = append(list.Orders, o)
+		if memory += size; memory > maxOrderTable {
+			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxOrderTable)).
 				WithHint("select fewer orders, for example with --since 1d, or print them with --jsonl")
 		}
 		return nil
@@ -90,19 +91,20 @@ func orderList(ctx context.Context, c *command.Call) error {
 	return orderGrid(list.Orders, time.Now()).write(screenOf(c))
 }
 
-// maxOrderTable is the maximum number of orders in a table or in a JSON document.
-const maxOrderTable = 100_000
+// maxOrderTable limits the memory for the orders of a table or a JSON document, in bytes. More than 100,000
+// usual orders fit.
+const maxOrderTable = 160 << 20
 
 // selectedMachines returns the IDs of the machines that a filter selects, or nil for an empty filter.
 func selectedMachines(ctx context.Context, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
 	if f == (wire.MachineFilter{}) {
 		return nil, nil
 	}
+	places, err := client.Places(ctx, f)
 	ids := map[string]bool{}
-	_, err := client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
-		ids[strings.Clone(m.ID)] = true
-		return nil
-	})
+	for _, p := range places {
+		ids[p.ID] = true
+	}
 	return ids, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"text/tabwriter"
@@ -76,10 +77,17 @@ func (t *Text) Buffered() (b *Text, flush func() error) {
 	return &Text{w: w}, w.Flush
 }
 
+// MaxColumn is the widest cell to which other rows of a table are aligned. Without a limit, one huge cell
+// from a plane or a machine would make every row huge.
+const MaxColumn = 512
+
 // Columns prints rows as aligned columns, and escapes control characters in the cells.
 func (t *Text) Columns(rows [][]string) error {
 	w := tabwriter.NewWriter(t.w, 0, 8, 2, ' ', 0)
 	for _, cells := range rows {
+		if slices.ContainsFunc(cells[:max(0, len(cells)-1)], func(c string) bool { return len(c) > MaxColumn }) {
+			cells = []string{strings.Join(cells, "  ")} // a row with one cell is not aligned
+		}
 		for i, c := range cells {
 			if i > 0 {
 				io.WriteString(w, "\t")

@@ -67,15 +67,16 @@ func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each fun
 }
 
 // EachPage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
-// least one page. A machine that is renamed during the listing can appear twice or not at all.
+// least one page. A machine that is renamed during the listing can appear twice or not at all. `memory` is the
+// page's approximate size in bytes.
 //
 // Older planes neither paginate nor sort by name. EachPage then sorts the machines itself, in batches of about
 // 100,000.
-func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(wire.Machines) error) error {
+func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(page wire.Machines, memory int) error) error {
 	return c.eachPage(ctx, f, func(p *machinePage) error {
 		doc := p.Machines
 		doc.Paged, doc.Next = false, ""
-		return each(doc)
+		return each(doc, p.memory)
 	})
 }
 

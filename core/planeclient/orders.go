@@ -2,8 +2,9 @@ package planeclient
 
 import (
 	"context"
-	"errors"
+	"math"
 	"net/url"
+	"strconv"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -65,18 +66,18 @@ func errNoOrders(url string) error {
 func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
 	ctx, cancel := context.WithTimeout(ctx, listFor)
 	defer cancel()
-	seen := map[string]bool{}
-	for {
+	for before := uint64(math.MaxUint64); ; {
 		next, err := c.ordersPage(ctx, f, each)
+		number, _ := strconv.ParseUint(next, 10, 64) // 0 or the maximum if it is malformed
 		switch {
 		case err != nil && fault.Of(err).Code == wire.CodeNotFound:
 			return errNoOrders(c.url)
 		case err != nil || next == "":
 			return err
-		case seen[next]:
-			return errors.New("the plane sends the same page of orders again and again")
+		case number == 0 || number >= before:
+			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages of orders that are not in descending order", c.url)
 		}
-		seen[next], f.After = true, next
+		before, f.After = number, next
 	}
 }
 

@@ -68,8 +68,9 @@ func TestOrdersOfAllPagesAreListed(t *testing.T) {
 	if err != nil || len(all) != 3 || all[2].ID != "after-3" {
 		t.Errorf("%+v, %v", all, err)
 	}
-	next["3"] = "7"
-	if _, err := c.Orders(t.Context(), wire.OrderFilter{}); err == nil {
-		t.Error("a plane that repeats a page keeps fleet busy")
+	for _, next["3"] = range []string{"7", "3", "8", "x"} {
+		if _, err := c.Orders(t.Context(), wire.OrderFilter{}); err == nil {
+			t.Errorf("page %q is accepted after page 3", next["3"])
+		}
 	}
 }
