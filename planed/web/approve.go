@@ -15,11 +15,7 @@ import (
 )
 
 // start handles GET /approve.
-func (p *Pages) start(w http.ResponseWriter, r *http.Request) {
-	v, ok := p.visitor(w, r, http.StatusOK)
-	if !ok {
-		return
-	}
+func (p *Pages) start(w http.ResponseWriter, _ *http.Request, v visitor) {
 	p.show(w, http.StatusOK, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code"})
 }
 

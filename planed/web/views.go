@@ -50,11 +50,7 @@ func badAddress(part string) error {
 // view returns the handler for a read-only page. The name serves as both the page title and the template name
 // in views.html. The read function supplies the template's data, and may return data along with a *refusal.
 func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		v, ok := p.visitor(w, r, http.StatusOK)
-		if !ok {
-			return
-		}
+	return p.signedIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)
 		defer cancel()
 		data, err := read(r.WithContext(ctx), v)
@@ -69,7 +65,7 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 			out.View, out.Data = name, data
 		}
 		p.show(w, status, out)
-	}
+	})
 }
 
 // nextPage returns the request's query string with key set to value.

@@ -39,7 +39,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -100,7 +100,8 @@ const Life = time.Hour
 const (
 	cookieSession = "__Host-fleet"
 	cookieForm    = "__Host-fleet-form" // form tokens are bound to this cookie before a person has signed in
-	maxAtOnce     = 64
+	maxAtOnce     = 64                  // requests of all signed-in persons
+	maxPerPerson  = 16
 
 	pathLook    = "/approve/look"
 	pathDecide  = "/approve/decide"
@@ -111,15 +112,18 @@ const (
 // Pages are the web pages.
 type Pages struct {
 	Config
-	key     [32]byte // HMAC key for the form tokens
-	pages   *template.Template
-	style   []byte
-	running atomic.Int64
+	key   [32]byte // HMAC key for the form tokens
+	pages *template.Template
+	style []byte
+
+	mu      sync.Mutex
+	running map[string]int // requests in progress, by person
+	all     int            // their sum
 }
 
 // New returns the pages.
 func New(c Config) *Pages {
-	p := &Pages{Config: c, pages: template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))}
+	p := &Pages{Config: c, running: map[string]int{}, pages: template.Must(template.New("pages.html").Funcs(functions).ParseFS(files, "*.html"))}
 	if rand.Read(p.key[:]); c.Key != nil {
 		p.key = *c.Key
 	}
@@ -135,7 +139,7 @@ func New(c Config) *Pages {
 // limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET " + wire.PathApprovePage: p.bound(p.start),
+		"GET " + wire.PathApprovePage: p.bound(p.signedIn(http.StatusOK, p.start)),
 		"POST " + pathLook:            p.bound(p.form(p.look)),
 		"POST " + pathDecide:          p.bound(p.form(p.decide)),
 		"GET " + wire.PathSignInPage:  p.bound(p.offer),
@@ -158,7 +162,7 @@ func (p *Pages) Handlers() map[string]http.Handler {
 // are sent to this plane, and nothing else.
 const policy = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// bound wraps f to set the common response headers and to limit the number of concurrent requests.
+// bound wraps f to set the common response headers.
 func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -174,12 +178,6 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 			p.unavailable(w)
 			return
 		}
-		if p.running.Add(1) > maxAtOnce {
-			p.running.Add(-1)
-			p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
-			return
-		}
-		defer p.running.Add(-1)
 		f(w, r)
 	})
 }
@@ -247,6 +245,44 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 	return visitor{who, d}, err == nil
 }
 
+// signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the
+// given status. It also limits the concurrent requests, because a long page stays in memory until the browser has
+// read it. Strangers do not count, so they cannot keep people out, and no person can use up the limit.
+func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, ok := p.visitor(w, r, status)
+		if !ok {
+			return
+		}
+		if !p.enter(v.Person) {
+			p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
+			return
+		}
+		defer p.leave(v.Person)
+		f(w, r, v)
+	}
+}
+
+func (p *Pages) enter(person string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.running[person] == maxPerPerson || p.all == maxAtOnce {
+		return false
+	}
+	p.running[person]++
+	p.all++
+	return true
+}
+
+func (p *Pages) leave(person string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.running[person]--; p.running[person] == 0 {
+		delete(p.running, person)
+	}
+	p.all--
+}
+
 func (p *Pages) unavailable(w http.ResponseWriter) {
 	p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane cannot answer now. Try again later."})
 }
@@ -276,11 +312,7 @@ func (p *Pages) ours(r *http.Request, want string) bool {
 // form wraps the handler for a form submission. It calls f only if the person is signed in and the form comes
 // from this site.
 func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		v, ok := p.visitor(w, r, http.StatusUnauthorized)
-		if !ok {
-			return
-		}
+	return p.signedIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		if err := r.ParseForm(); err != nil {
 			p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The form could not be read."})
 			return
@@ -292,7 +324,7 @@ func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.H
 			return
 		}
 		f(w, r, v)
-	}
+	})
 }
 
 func (p *Pages) signedOut(w http.ResponseWriter, status int) {

@@ -530,6 +530,42 @@ func TestDecisionsOfBrowserSessionAreLimited(t *testing.T) {
 	}
 }
 
+// unread is the connection of a browser that does not read its page.
+type unread struct {
+	*httptest.ResponseRecorder
+	writes chan<- struct{}
+	end    <-chan struct{}
+}
+
+func (u unread) Write(p []byte) (int, error) {
+	u.writes <- struct{}{}
+	<-u.end
+	return len(p), nil
+}
+
+func TestSlowReadersKeepNobodyElseOut(t *testing.T) {
+	s := newSite(t)
+	dana, mo := s.browser(), s.browser()
+	mo.signIn("mo")
+	at, err := url.Parse(s.srv.URL)
+	must(t, err)
+	writes := make(chan struct{})
+	for _, cookies := range [][]*http.Cookie{nil, mo.jar.Cookies(at)} {
+		for range maxAtOnce {
+			r := httptest.NewRequest("GET", "/machines", nil)
+			for _, c := range cookies {
+				r.AddCookie(c)
+			}
+			go s.srv.Config.Handler.ServeHTTP(unread{httptest.NewRecorder(), writes, t.Context().Done()}, r) // ends with the test
+			<-writes
+		}
+	}
+	dana.signIn("dana")
+	if own, other := mo.do("GET", "/machines", nil).StatusCode, dana.do("GET", "/machines", nil).StatusCode; own != http.StatusServiceUnavailable || other != http.StatusOK {
+		t.Errorf("the slow reader gets status %d, and another person %d", own, other)
+	}
+}
+
 func TestPagesFitPhones(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()
