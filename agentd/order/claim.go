@@ -104,8 +104,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("the plane sent an order that this machine does not accept", err)
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
-	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.Lane(o), o.Alone, offer.Claim}, r.busy()
-	err = r.Journal.Check(o, r.Now())
+	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.Lane(o), o.Alone, offer.Claim, r.Now()}, r.busy()
+	err = r.Journal.Check(o, s.fetched)
 	switch {
 	case errors.Is(err, errKnown):
 		r.reportAgain(n)
@@ -158,7 +158,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		if code := r.Holds(); code != "" { // check again, because the preparation can take a long time
 			return waits(code)
 		}
-		err := r.Journal.Start(o, s.lane, session, r.Now())
+		err := r.Journal.Start(o, s.lane, session, s.fetched)
 		written = err == nil
 		return err
 	})

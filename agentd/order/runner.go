@@ -104,6 +104,8 @@ type start struct {
 	lane  string
 	alone bool
 	claim int64 // see wire.OrderOffer
+	// The expiry applies to this time and not to the start, because preparing a workspace can take long.
+	fetched time.Time
 }
 
 type answer struct {

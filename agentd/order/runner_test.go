@@ -207,3 +207,25 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 		t.Errorf("the requests are %q, want %q", got, want)
 	}
 }
+
+// slowStart needs two hours to prepare a session.
+type slowStart struct{ *world }
+
+func (s slowStart) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	s.now = s.now.Add(2 * time.Hour)
+	return s.world.Start(ctx, o, id, begin)
+}
+
+func TestOrderFetchedInTimeStartsAfterLongPreparation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, p, hands := running(t)
+		synctest.Wait()
+		w.r.Sessions = slowStart{w}
+		hands("a") // expires in an hour
+		w.r.Checked(true)
+		synctest.Wait()
+		if said := p.take(); !slices.Contains(said, "a running") {
+			t.Errorf("requests: %q", said)
+		}
+	})
+}
