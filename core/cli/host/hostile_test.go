@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
@@ -36,26 +37,28 @@ const (
 	evilID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
 )
 
+var hostileAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+
 // hostileLines has a command line for each command. $URL is the plane, $PRIVATE and $KEY are files
-// with a private and a public key, and $OUT is a file that does not exist. "" means that this test
-// does not run the command.
+// with a private and a public key, $OUT is a file that does not exist, and nothing listens on
+// the port $PORT. "" means that this test does not run the command. "|" separates several lines.
 var hostileLines = map[string]string{
 	"login": "login $URL --key $PRIVATE", "logout": "logout", "whoami": "whoami", "web": "web",
 	"approve": "approve abcd-efgh --yes", "deny": "deny abcd-efgh",
-	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@localhost",
-	"overview": "overview", "ls": "ls", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
+	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@127.0.0.1 -p $PORT",
+	"overview": "overview", "ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
 	"host ls": "host ls", "host export": "host export", "host unlink": "host unlink nobody", "host import": "host import",
 	"rotate": "rotate " + evilID, "rotate gate": "rotate gate --status", "rotate url": "rotate url --status", "rotate ca": "rotate ca --status",
 	"drill rotate": "drill rotate --timeout 1ms", "transfer": "transfer " + evilID + " --to mo", "delete": "delete " + evilID,
 	"exec": "exec " + evilID + " --detach -- true", "shell": "shell " + evilID, "attach": "attach " + evilID + " s_aaaaaaaaaa", "kill": "kill " + evilID + " s_aaaaaaaaaa",
 	"rsh":      "rsh " + evilID + " true",
-	"sessions": "sessions " + evilID, "logs": "logs " + evilID, "cp": "cp " + evilID + ":x $OUT", "forward": "forward " + evilID + " 0:80 --session s_aaaaaaaaaa",
+	"sessions": "sessions " + evilID, "logs": "logs " + evilID + "|logs --uploaded " + evilID, "cp": "cp " + evilID + ":x $OUT", "forward": "forward " + evilID + " 0:80 --session s_aaaaaaaaaa",
 	"file ls": "file ls " + evilID + ":x", "file cat": "file cat " + evilID + ":x", "file write": "file write " + evilID + ":x", "file rm": "file rm " + evilID + ":x",
 	"file watch":       "file watch " + evilID + ":",
 	"workspace create": "workspace create " + evilID + " w", "workspace ls": "workspace ls " + evilID, "workspace show": "workspace show " + evilID + " w", "workspace rm": "workspace rm " + evilID + " w",
 	"stop": "stop " + evilID, "start": "start " + evilID, "restart": "restart " + evilID, "drain": "drain " + evilID, "undrain": "undrain " + evilID,
-	"host audience": "host audience " + evilID + " " + strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
-	"order submit":  "order submit " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x", "order wait": "order wait x",
+	"host audience": "host audience " + evilID + " " + hostileAddress,
+	"order submit":  "order submit " + evilID + " --id " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x", "order wait": "order wait x",
 	"order cancel": "order cancel x", "order output": "order output x",
 	"probe": "probe " + evilID + " --timeout 2s",
 	"audit": "audit", "audit verify": "audit verify",
@@ -135,6 +138,16 @@ func filled[T any]() any {
 	return v
 }
 
+// withSchema is like filled, for a document that fleet accepts only with the right schema.
+func withSchema[T any](schema string) T {
+	v := filled[T]().(T)
+	reflect.ValueOf(&v).Elem().FieldByName("Schema").SetString(schema)
+	if next := reflect.ValueOf(&v).Elem().FieldByName("Next"); next.IsValid() {
+		next.SetZero()
+	}
+	return v
+}
+
 // hostileAnswers has the documents of the plane and the agent, by method and path.
 func hostileAnswers(agent bool) *http.ServeMux {
 	mux := http.NewServeMux()
@@ -163,31 +176,32 @@ func hostileAnswers(agent bool) *http.ServeMux {
 		mux.HandleFunc(wire.PathLogs, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, strings.ReplaceAll(evil, "\n", " ")) })
 		return mux
 	}
-	on("GET "+wire.PathMachines, filled[wire.Machines]())
+	on("GET "+wire.PathMachines, withSchema[wire.Machines](wire.SchemaMachines))
 	on(wire.PathMachines+"/", filled[wire.Machine]())
 	on("DELETE "+wire.PathMachines+"/", filled[wire.DeleteAnswer]())
-	orders := filled[wire.Orders]().(wire.Orders)
-	orders.Schema, orders.Next = wire.SchemaOrders, ""
-	on("GET "+wire.PathOrders, orders)
+	on("GET "+wire.PathMachines+"/{id}/log", wire.Log{Machine: evilID, Text: evilLine})
+	on(wire.PathOverview, withSchema[wire.Overview](wire.SchemaOverview))
+	on("GET "+wire.PathOrders, withSchema[wire.Orders](wire.SchemaOrders))
+	on("POST "+wire.PathOrders, filled[wire.OrderRecord]())
 	on(wire.PathOrders+"/", filled[wire.OrderRecord]())
-	on(wire.PathAudit, filled[wire.Audit]())
+	on(wire.PathAudit, withSchema[wire.Audit](wire.SchemaAudit))
 	on(wire.PathAuditHead, filled[wire.AuditHead]())
-	on(wire.PathWhoami, filled[wire.Whoami]())
+	on(wire.PathWhoami, withSchema[wire.Whoami](wire.SchemaWhoami))
 	on(wire.PathLogout, struct{}{})
 	on(wire.PathWebLinks, filled[wire.WebLink]())
-	on("GET "+wire.PathTokens, filled[wire.Tokens]())
+	on("GET "+wire.PathTokens, withSchema[wire.Tokens](wire.SchemaTokens))
 	on("POST "+wire.PathTokens, filled[wire.TokenCreated]())
 	on("DELETE "+wire.PathTokens+"/", struct{}{})
-	on("GET "+wire.PathPersons, filled[wire.Persons]())
+	on("GET "+wire.PathPersons, withSchema[wire.Persons](wire.SchemaPersons))
 	on("POST "+wire.PathPersons, filled[wire.PersonInvited]())
-	on(wire.PathPersons+"/", filled[wire.PersonChanged]())
+	on(wire.PathPersons+"/", withSchema[wire.PersonChanged](wire.SchemaPersonChanged))
 	on("GET "+wire.PathPersons+"/", filled[wire.Person]())
-	on(wire.PathRotations+"/", filled[wire.MaterialRotation]())
+	on(wire.PathRotations+"/", withSchema[wire.MaterialRotation](wire.SchemaMaterialRotation))
 	on(wire.PathChallenge, filled[wire.ChallengeAnswer]())
 	on(wire.PathLogin, filled[wire.LoginAnswer]())
-	on(wire.PathEnrollmentLook, filled[wire.Enrollment]())
-	on(wire.PathEnrollmentApprove, filled[wire.Enrolled]())
-	on(wire.PathEnrollmentDeny, filled[wire.Enrolled]())
+	on(wire.PathEnrollmentLook, withSchema[wire.Enrollment](wire.SchemaEnrollment))
+	on(wire.PathEnrollmentApprove, withSchema[wire.Enrolled](wire.SchemaEnrolled))
+	on(wire.PathEnrollmentDeny, withSchema[wire.Enrolled](wire.SchemaEnrolled))
 	return mux
 }
 
@@ -229,10 +243,15 @@ func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			said := ""
-			for _, refuses := range []bool{false, true} {
-				for _, flag := range []string{"", "--json"} {
-					said += runHostile(t, name, line, flag, refuses)
+			for line := range strings.SplitSeq(line, "|") {
+				for _, refuses := range []bool{false, true} {
+					for _, flag := range []string{"", "--json"} {
+						said += runHostile(t, name, line, flag, refuses)
+					}
 				}
+			}
+			if strings.Contains(said, "is not a plane") {
+				t.Errorf("fleet did not accept the plane's document, so it printed none of its texts:\n%s", said)
 			}
 			if !strings.Contains(said, "forged") && !overSSH[name] && !silent[name] {
 				t.Errorf("no text of the plane or agent was printed, so this command line tests nothing:\n%s", said)
@@ -259,12 +278,20 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	plane, agent := httptest.NewTLSServer(serve(hostileAnswers(false))), httptest.NewServer(serve(hostileAnswers(true)))
 	defer plane.Close()
 	defer agent.Close()
+	closed, err := port.Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, closed, _ = net.SplitHostPort(closed)
 	dir := t.TempDir()
 	getenv := func(k string) string { return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	p, err := operator.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err == nil {
-		err = p.SaveLink(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "box", Last: "host_key_changed"})
+		err = p.SaveLink(t.Context(), operator.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
+	}
+	if err == nil {
+		err = p.KeepAddress(evilID, operator.Address{Value: hostileAddress})
 	}
 	private, public := keyPair(t)
 	for file, content := range map[string][]byte{"private": private, "public": public} {
@@ -275,7 +302,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	line = strings.NewReplacer("$URL", plane.URL, "$PRIVATE", dir+"/private", "$KEY", dir+"/public", "$OUT", dir+"/out").Replace(line)
+	line = strings.NewReplacer("$URL", plane.URL, "$PORT", closed, "$PRIVATE", dir+"/private", "$KEY", dir+"/public", "$OUT", dir+"/out").Replace(line)
 	words := append([]string{"fleet"}, strings.Fields(line)...)
 	if flag != "" { // the flag must follow the name of the command
 		n := 1 + len(strings.Fields(name))
