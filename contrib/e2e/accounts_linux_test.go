@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/plugins/logind"
 )
 
-// TestCompanyHost has an account of a Windows domain, a ~/.config of root, a strict logind, and a
-// fingerprint that is not of the preferred host key. It runs each remedy as fleet prints it.
+// TestCompanyHost has an account of a Windows domain, a ~/.config of root, a strict logind, a hidden process 1,
+// POSIXLY_CORRECT, and a fingerprint that is not of the preferred host key. It runs each remedy as fleet prints it.
 func TestCompanyHost(t *testing.T) {
 	t.Parallel()
 	needs(t, "sudo")
@@ -28,6 +28,8 @@ func TestCompanyHost(t *testing.T) {
 useradd --badname -m -p '*' -d /home/kim 'CORP\kim'
 cp -r /home/dana/.ssh /home/kim/
 chown -R 'CORP\kim' /home/kim
+mount -o remount,hidepid=2 /proc
+echo POSIXLY_CORRECT=1 >>/etc/environment
 install -d -o root -m 755 /home/kim/.config`)
 	paste := func(text string) {
 		t.Helper()
@@ -68,7 +70,7 @@ install -d -o root -m 755 /home/kim/.config`)
 	if pins := w.must("fleet", "trust", "ls"); !strings.Contains(pins, ecdsa) {
 		t.Errorf("the install replaced the pin: %s", pins)
 	}
-	if out := w.must("fleet", "exec", "kim", "--", "systemctl", "--user", "show", "-P", "OOMPolicy", "fleet-agent*"); out != "continue\n" {
+	if out := w.must("fleet", "exec", "kim", "--", "systemctl", "--user", "-P", "OOMPolicy", "show", "fleet-agent*"); out != "continue\n" {
 		t.Errorf("OOMPolicy is %q", out)
 	}
 	paste(logind.LingerCommand(kim))

@@ -78,7 +78,11 @@ for f in /etc/machine-id /var/lib/dbus/machine-id; do [ -n "$m" ] || [ ! -r $f ]
 if [ -n "$m" ]; then say machineid "$m"
 elif has ioreg; then say machineid "$(ioreg -rd1 -c IOPlatformExpertDevice 2>/dev/null | sed -n 's/.*IOPlatformUUID" = "\(.*\)"/\1/p')"
 fi
-if [ -r /proc/1/comm ]; then read -r m < /proc/1/comm; say init "$m"; else say init "$(ps -o comm= -p 1 2>/dev/null)"; fi
+if [ -r /proc/1/comm ]; then read -r m < /proc/1/comm
+elif [ -d /run/systemd/system ]; then m=systemd # hidepid hides process 1; see sd_booted(3)
+else m=$(ps -o comm= -p 1 2>/dev/null)
+fi
+say init "${m:-unknown}"
 if [ -r /etc/os-release ]; then
   while IFS= read -r m; do
     case $m in ID=*|VERSION_ID=*|PRETTY_NAME=*|ID_LIKE=*) printf 'os.%s\n' "$m";; esac

@@ -125,6 +125,7 @@ func systemctl(ctx context.Context, h sdk.Host, f sdk.Facts, scope sdk.Scope, ar
 }
 
 // change runs a systemctl command that modifies the service. In system scope, the command runs as root.
+// Options must precede the verb, because the login can set POSIXLY_CORRECT.
 func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	f, err := h.Facts(ctx)
 	if err != nil {
@@ -165,7 +166,7 @@ func (Manager) Reload(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 // Enable makes the unit start at boot or, in user scope, with the user manager. The caller has
 // already called Reload, so systemd does not need to read the units again.
 func (Manager) Enable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return change(ctx, h, s, "enable", "--no-reload", unitName(s))
+	return change(ctx, h, s, "--no-reload", "enable", unitName(s))
 }
 
 // Start starts the unit. It needs no "systemctl reset-failed" first, because the unit has no start rate limit.
@@ -196,7 +197,7 @@ func (Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if st.State == sdk.StateAbsent {
 		return nil
 	}
-	return change(ctx, h, s, "disable", "--now", unitName(s))
+	return change(ctx, h, s, "--now", "disable", unitName(s))
 }
 
 // Status reads the properties of the unit.

@@ -30,6 +30,7 @@ const systemctlFake = `
 [ "$1" != --version ] || { echo "systemd 239 (239-82.el8)"; exit 0; }
 [ "$1" = --user ] || { echo "Failed to connect to bus" >&2; exit 1; }
 shift
+while [ "${1#--}" != "$1" ]; do shift; done
 verb=$1; shift
 home=$(dirname "$0")/../home
 for last; do :; done
