@@ -24,7 +24,7 @@ func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
 // freeBytes returns how many bytes the account can still write, or -1 if that is unknown.
 func freeBytes(dir string) int64 {
 	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil {
+	if unix.Statfs(dir, &st) != nil || st.Blocks == 0 { // a file system without a limit reports no blocks
 		return -1
 	}
 	return int64(uint64(st.Bavail) * uint64(st.Bsize))

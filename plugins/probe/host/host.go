@@ -230,7 +230,8 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			Remedy: "check the disk for errors, then remount the file system writable",
 		}}, nil
 	}
-	if s := below(st.BytesFree, diskBlock, diskWarn); s != "" {
+	// A file system without a limit reports a size of 0, as ramfs and many FUSE mounts do.
+	if s := below(st.BytesFree, diskBlock, diskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,
 			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s", size(st.BytesFree), where, size(diskWarn), size(diskBlock)),
