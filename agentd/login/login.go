@@ -34,7 +34,16 @@ const maxEnv = 128 << 10
 // specific to one connection or shell, or agentd sets them itself.
 var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "OLDPWD", "SHLVL", "_", "MOTD_SHOWN", "REMOTEHOST",
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
-	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"}
+	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS"}
+
+// passedOn reports whether sessions inherit a variable of the login. The directory /run/user/UID can disappear with
+// the login, so agentd sets the two variables that name it only while it exists. Other values come from the person.
+func passedOn(name, value string) bool {
+	if name == "XDG_RUNTIME_DIR" || name == "DBUS_SESSION_BUS_ADDRESS" {
+		return !strings.Contains(value, "/run/user/")
+	}
+	return name != "" && !slices.Contains(ownVariables, name)
+}
 
 // Initial returns the environment that the process `pid` started with. It can include variables that a shell
 // does not pass on; for example, dash drops functions exported by bash. If that environment cannot be read,
@@ -52,7 +61,7 @@ func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
 	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: Inherited(ctx)}
 	syscall.Umask(l.Umask)
 	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
-		if k, _, ok := strings.Cut(kv, "="); ok && k != "" && !slices.Contains(ownVariables, k) {
+		if k, v, ok := strings.Cut(kv, "="); ok && passedOn(k, v) {
 			l.Env = append(l.Env, wire.Bytes(kv))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +18,16 @@ func TestPathKeepsDirectoriesOfService(t *testing.T) {
 	ctx := With(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{"PATH=/opt/bin:/bin"}})
 	if got := lookup(Environ(ctx, []string{"PATH=/sbin:/bin"}), "PATH"); got != "/opt/bin:/bin:/sbin" {
 		t.Errorf("PATH is %s", got)
+	}
+}
+
+// Rootless docker and podman tell people on hosts without logind to set XDG_RUNTIME_DIR themselves.
+func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
+	for dir, want := range map[string]bool{"/home/dana/.docker/run": true, "/run/user/1000": false} {
+		kv := "XDG_RUNTIME_DIR=" + dir
+		if got := slices.Contains(Read(t.Context(), t.TempDir(), []string{kv}).Env, wire.Bytes(kv)); got != want {
+			t.Errorf("%s is passed on: %v", kv, got)
+		}
 	}
 }
 
