@@ -25,6 +25,8 @@ import (
 const (
 	endWait   = 15 * time.Second
 	startWait = 15 * time.Second
+	// startAgainAfter is how long a start command may have no effect before it is repeated once.
+	startAgainAfter = time.Second
 )
 
 func stopCommand(version string) *command.Command {
@@ -182,6 +184,7 @@ func startService(ctx context.Context, d place.Dirs) error {
 // command does not show whether the agent runs. It returns an error at once if a person stops the
 // agent.
 func awaitAnswer(ctx context.Context, d place.Dirs, mint *local) error {
+	again := time.After(startAgainAfter)
 	for deadline := time.Now().Add(startWait); ; {
 		if latch.Stop(d).Present() {
 			return errStopped()
@@ -195,6 +198,13 @@ func awaitAnswer(ctx context.Context, d place.Dirs, mint *local) error {
 		}
 		select {
 		case <-ctx.Done():
+		case <-again:
+			// Right after a stop, the service manager can still consider the service running, and ignore the start.
+			if !locked(d.Data) {
+				if err := startService(ctx, d); err != nil {
+					return err
+				}
+			}
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

@@ -21,7 +21,8 @@ import (
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	m, p, _ := installed(t)
 	svc := wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
-		Start: []string{"sh", "-c", fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root)}}
+		// The first start has no effect, as with a service manager that has not yet noticed the end of the agent.
+		Start: []string{"sh", "-c", fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid", m.data, m.run, m.root)}}
 	b, _ := json.Marshal(svc)
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
