@@ -354,6 +354,9 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
 	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
+	if !a.underSystemd("system") { // systemd gives each start of a system service the current groups
+		a.groups.File = filepath.Join(a.Dirs.Data, place.GroupsFile)
+	}
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}

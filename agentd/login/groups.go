@@ -2,6 +2,7 @@ package login
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"runtime"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"fleet.example/fleet/core/durable"
 )
 
 // Groups detects when the account's groups differ from those of this process. A running process keeps its
@@ -22,6 +25,9 @@ type Groups struct {
 	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
+	// File, if it is set, keeps the account's groups for the next agent. That agent can inherit a lost group from
+	// a supervising script or an old login, and must not take the difference for intentional.
+	File string
 
 	mu      sync.Mutex   // held during a comparison
 	written atomic.Int64 // groupFileTime at the last comparison
@@ -58,17 +64,35 @@ func (g *Groups) Compare(ctx context.Context) {
 	if err != nil || runtime.GOOS == "darwin" { // macOS looks up memberships at each access
 		return
 	}
-	var now []int
-	for _, word := range strings.Fields(output(context.WithoutCancel(ctx), "id", "-G", "--", g.Account)) {
-		id, err := strconv.Atoi(word)
-		if err != nil {
-			return
-		}
-		now = append(now, id)
-	}
-	if now != nil {
+	if now := parseIDs(output(context.WithoutCancel(ctx), "id", "-G", "--", g.Account)); now != nil {
 		g.last.Store(g.difference(append(own, os.Getegid()), now))
 	}
+}
+
+// parseIDs reads numbers that are separated by spaces. It returns nil if the text contains anything else.
+func parseIDs(text string) (ids []int) {
+	for _, word := range strings.Fields(text) {
+		id, err := strconv.Atoi(word)
+		if err != nil {
+			return nil
+		}
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// former returns the groups that the account has had according to g.File. It updates the file: a group stays there
+// while the account or this process has it. The file is only a help, so errors are ignored.
+func (g *Groups) former(own, now []int) []int {
+	if g.File == "" {
+		return nil
+	}
+	text, _ := durable.ReadPrivate(g.File, 1<<20)
+	had := parseIDs(string(text))
+	if keep := without(slices.Concat(now, without(had, without(had, own))), nil); !slices.Equal(keep, had) {
+		durable.WriteFile(g.File, []byte(strings.Trim(fmt.Sprint(keep), "[]")+"\n"), 0o600)
+	}
+	return had
 }
 
 // difference compares the groups of the process with those that the account has now.
@@ -78,7 +102,8 @@ func (g *Groups) difference(own, now []int) *GroupChange {
 	}
 	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
 	if !g.Inherited {
-		c.Lost, c.Gained = without(c.Lost, without(own, g.AtStart)), without(c.Gained, g.AtStart)
+		intended := without(own, slices.Concat(g.AtStart, g.former(own, now)))
+		c.Lost, c.Gained = without(c.Lost, intended), without(c.Gained, g.AtStart)
 	}
 	if len(c.Lost)+len(c.Gained) == 0 {
 		return nil

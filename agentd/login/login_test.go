@@ -82,6 +82,26 @@ func TestOnlyUnintendedGroupsAreReported(t *testing.T) {
 	}
 }
 
+func TestLostGroupIsReportedAfterRestart(t *testing.T) { // R33
+	file := filepath.Join(t.TempDir(), "groups")
+	for _, c := range []struct {
+		name     string
+		own, now []int
+		want     string
+	}{
+		{"the first start", []int{1, 2, 9}, []int{1, 2}, "<nil>"},
+		{"a start from an old login", []int{1, 2, 9}, []int{1}, "&{[2] []}"},
+		{"another one", []int{1, 2, 9}, []int{1}, "&{[2] []}"},
+		{"a start from a new login", []int{1, 9}, []int{1}, "<nil>"},
+		{"the group is now given on purpose", []int{1, 2, 9}, []int{1}, "<nil>"},
+	} {
+		g := Groups{File: file}
+		if got := fmt.Sprint(g.difference(c.own, c.now)); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
 const environmentD = "# A=comment\nB = \"$A b\"\nC=${NONE:-c}${A:+:$A}${NONE:+x}\nnonsense\nD=${NONE:-${A}}${A:-${B}}${\n"
 
 func TestEnvironmentDExpandsVariables(t *testing.T) {

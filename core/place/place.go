@@ -70,6 +70,7 @@ const (
 	LogRequestFile   = "log-request"   // the last log request that agentd answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
+	GroupsFile       = "groups"        // the IDs of the account's groups, with which the next agentd notices a lost one
 	RestartingFile   = "restarting"    // in the runtime directory; agentd writes it before exiting for a restart
 	LatchFile        = "latch"
 	DrainFile        = "drain" // while this file exists, the machine starts no new sessions
