@@ -100,11 +100,15 @@ systemctl restart systemd-logind`)
 		t.Errorf("the remedy does not help: %s", out)
 	}
 
-	// The system service of such an account works too.
+	// The system service of such an account works too, and has the login's limits in place of those of RHEL 8.
 	w.must("fleet", "uninstall", "plain")
-	w.sh(h, "root", `echo 'ALL ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/all`)
+	w.sh(h, "root", `echo 'ALL ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/all
+echo '* - nofile 8192' >/etc/security/limits.d/files.conf
+echo DefaultLimitNOFILE=1024:4096 >>/etc/systemd/system.conf; systemctl daemon-reload`)
 	w.install(h, kim, "system", "--scope", "system")
-	w.must("fleet", "exec", "system", "--", "true")
+	w.prints("8192", "exec", "system", "--", "sh", "-c", "ulimit -n")
+	w.must("fleet", "uninstall", "system")
+	w.nothing(h, "root", "find /etc/systemd -name 'fleet-agent*'")
 
 	// fleet runs as in a container: without a passwd line, and with a key of root for its group.
 	w.sys("sh", "-ec", `cd "$1"; chmod 711 .; mkdir -m 755 pod; cp -R "$2" pod/bin; install -m 440 "$3" pod/key; install -d -o 1000680000 pod/home`, "sh", w.dir, w.bin, w.lab.KeyPath())

@@ -79,6 +79,11 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	r.record = &reg.Record
+	raised, err := r.raiseLimits(ctx, s)
+	if err != nil {
+		return false, "", err
+	}
+	reg.Changed = reg.Changed || raised
 	moved, err := r.listen(ctx)
 	if err != nil {
 		return false, "", err

@@ -180,6 +180,9 @@ func (r *run) unregister(ctx context.Context) (bool, string, error) {
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
+	if err := r.removeLimits(ctx); err != nil {
+		return false, "", err
+	}
 	for _, f := range rendered.Files {
 		if err := r.remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
 			return false, "", err

@@ -1,0 +1,103 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"path"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/register"
+)
+
+// A session cannot exceed the hard limits of the agent. A user service gets them from PAM, as a login does. A
+// system service gets the defaults of systemd, so the install raises these in a drop-in of the unit.
+
+// limitNames maps each line of /proc/PID/limits to its name in systemd.exec(5).
+var limitNames = map[string]string{
+	"cpu time": "CPU", "file size": "FSIZE", "data size": "DATA", "stack size": "STACK", "core file size": "CORE",
+	"resident set": "RSS", "processes": "NPROC", "open files": "NOFILE", "locked memory": "MEMLOCK", "address space": "AS",
+	"file locks": "LOCKS", "pending signals": "SIGPENDING", "msgqueue size": "MSGQUEUE", "nice priority": "NICE",
+	"realtime priority": "RTPRIO", "realtime timeout": "RTTIME",
+}
+
+// limitsScript prints the limits of the login, the defaults of systemd, and "exists" if the file $1 exists.
+const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLimit'; [ ! -e "$1" ] || echo exists`
+
+// limitsFile returns the path of the drop-in, or "" if the service has none. The name comes before the
+// override.conf of systemctl edit, so that the settings of a person win.
+func limitsFile(rec *wire.ServiceRecord) string {
+	if rec.Scope != place.System || rec.Manager != register.Systemd {
+		return ""
+	}
+	return "/etc/systemd/system/" + path.Base(rec.Unit) + ".d/login-limits.conf"
+}
+
+// raiseLimits writes or removes the drop-in of a registered service. It reports whether the drop-in has changed.
+func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed bool, err error) {
+	file := limitsFile(r.record)
+	if file == "" {
+		return false, nil
+	}
+	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{file}, Body: limitsScript})
+	if err != nil {
+		return false, fmt.Errorf("cannot read the limits of the login: %w", err)
+	}
+	if lines := higherLimits(string(out)); lines != "" {
+		changed, err = r.remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
+	} else if strings.HasSuffix(string(out), "exists\n") {
+		changed, err = true, r.removeLimits(ctx)
+	}
+	if err != nil || !changed {
+		return false, err
+	}
+	return true, s.Manager.Reload(ctx, s.Host, s.Spec)
+}
+
+// removeLimits removes the drop-in, and its directory if that is empty.
+func (r *run) removeLimits(ctx context.Context) error {
+	file := limitsFile(r.record)
+	if file == "" {
+		return nil
+	}
+	if _, err := r.remote.RunOK(ctx, true, ssh.Script{Args: []string{file}, Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`}); err != nil {
+		return fmt.Errorf("cannot remove %s on the machine: %w", file, err)
+	}
+	return nil
+}
+
+// higherLimits returns a unit setting for each hard limit that is higher in the login than in a system service.
+// The soft limit keeps its default. `out` is the output of limitsScript.
+func higherLimits(out string) (settings string) {
+	defaults := map[string]string{}
+	for line := range strings.Lines(out) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
+			defaults[strings.TrimPrefix(name, "DefaultLimit")] = value
+		}
+	}
+	for line := range strings.Lines(out) {
+		label, values, _ := strings.Cut(strings.TrimPrefix(line, "Max "), "  ")
+		name, words := limitNames[label], strings.Fields(values)
+		if name == "" || len(words) < 2 {
+			continue
+		}
+		soft, softOK := parseLimit(defaults[name+"Soft"])
+		hard, hardOK := parseLimit(defaults[name])
+		if login, ok := parseLimit(words[1]); ok && softOK && hardOK && login > hard {
+			settings += fmt.Sprintf("Limit%s=%d:%s\n", name, soft, strings.Replace(words[1], "unlimited", "infinity", 1))
+		}
+	}
+	return settings
+}
+
+func parseLimit(word string) (uint64, bool) {
+	if word == "unlimited" || word == "infinity" {
+		return math.MaxUint64, true
+	}
+	n, err := strconv.ParseUint(word, 10, 64)
+	return n, err == nil
+}
