@@ -44,7 +44,8 @@ func (s *site) chromium() tab {
 	return tab{s.t, ctx}
 }
 
-// reach runs steps that load another page. The page must contain the text, and fit a desktop and a phone.
+// reach runs steps that load another page. The page must contain the text, and fit a desktop and a phone,
+// including its tables.
 func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	_, err := chromedp.RunResponse(b.ctx, steps...)
@@ -61,7 +62,7 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}}})
 		must(b.t, err)
 		got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](
-			`document.documentElement.scrollWidth > innerWidth ? "too wide" : getComputedStyle(document.body).getPropertyValue("--accent")`))
+			`[...document.querySelectorAll("html, .wide")].some(e => e.scrollWidth > e.clientWidth) ? "too wide" : getComputedStyle(document.body).getPropertyValue("--accent")`))
 		if err != nil || got != screen.accent {
 			b.t.Errorf("%s at %d pixels: got %q (%v), want the color %s", name, screen.width, got, err, screen.accent)
 		}
