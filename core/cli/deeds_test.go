@@ -3,8 +3,10 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -238,6 +240,24 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 	}
 	if _, errOut, exit := b.run("host", "unlink", "web-1"); exit != 0 {
 		t.Error(exit, errOut)
+	}
+}
+
+// A write of links.json allocates memory for every link, so the allocations show how often the file is written.
+func TestImportWritesLinksOnce(t *testing.T) {
+	const n = 500
+	f, doc := newFake(t), linksDoc{Schema: wire.SchemaLinks}
+	for i := range n {
+		doc.Links = append(doc.Links, operator.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
+	}
+	doc.Plane = f.URL
+	text, _ := json.Marshal(doc)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, errOut, _ := f.runWith(string(text), "host", "import")
+	runtime.ReadMemStats(&after)
+	if links, _ := f.kept().Links(); len(links) != n || after.Mallocs-before.Mallocs > 200*n {
+		t.Errorf("%d links, %d allocations: %s", len(links), after.Mallocs-before.Mallocs, errOut)
 	}
 }
 

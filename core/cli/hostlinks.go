@@ -165,17 +165,12 @@ func hostImport(ctx context.Context, c *command.Call) error {
 	for _, l := range all {
 		have[l.Machine] = true
 	}
-	n := 0
-	for _, l := range doc.Links {
-		if have[l.Machine] {
-			continue
-		}
-		if err := p.SaveLink(ctx, l); err != nil {
-			return err
-		}
-		n++
+	given := len(doc.Links)
+	added := slices.DeleteFunc(doc.Links, func(l operator.Link) bool { return have[l.Machine] })
+	if err := p.SaveLinks(ctx, added); err != nil {
+		return err
 	}
-	c.Notef("%d links imported, %d existed already", n, len(doc.Links)-n)
+	c.Notef("%d links imported, %d existed already", len(added), given-len(added))
 	return nil
 }
 

@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"maps"
-	"slices"
 	"sort"
 	"strings"
 
@@ -54,12 +53,20 @@ func (p *Plane) Links() ([]Link, error) {
 
 // SaveLink adds or replaces the link of l.Machine. It removes any other link that points to the same host
 // and data directory, because a directory holds only one machine.
-func (p *Plane) SaveLink(ctx context.Context, l Link) error {
+func (p *Plane) SaveLink(ctx context.Context, l Link) error { return p.SaveLinks(ctx, []Link{l}) }
+
+// SaveLinks is like SaveLink for each link in turn, with one write.
+func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
+	place := func(l Link) [3]string { return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")} }
 	return p.updateLinks(ctx, func(m map[string]Link) {
-		maps.DeleteFunc(m, func(_ string, old Link) bool {
-			return old.DataDir != "" && old.DataDir == l.DataDir && old.Host == l.Host && slices.Equal(old.SSHArgs, l.SSHArgs)
+		holder := map[[3]string]string{}
+		for _, l := range links {
+			m[l.Machine], holder[place(l)] = l, l.Machine
+		}
+		maps.DeleteFunc(m, func(machine string, l Link) bool {
+			last, taken := holder[place(l)]
+			return l.DataDir != "" && taken && last != machine
 		})
-		m[l.Machine] = l
 	})
 }
 
