@@ -26,7 +26,7 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	return a, durable.ReadJSON(filepath.Join(p.dir, addressDir, machine), &a)
+	return a, durable.ReadJSON(p.file(addressDir, machine), &a)
 }
 
 // FindAddressed returns the machine that has this exact name or ID among those with a stored order address.
@@ -79,12 +79,12 @@ func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 // copyAddresses copies order addresses from another Plane's state, without overwriting existing ones. It
 // continues after a failure and returns the first error.
 func (p *Plane) copyAddresses(from *Plane) error {
-	all, err := os.ReadDir(filepath.Join(from.dir, addressDir))
+	all, err := os.ReadDir(from.file(addressDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
 	for _, e := range all {
-		if !wire.IsMachineID(e.Name()) || Exists(filepath.Join(p.dir, addressDir, e.Name())) {
+		if !wire.IsMachineID(e.Name()) || Exists(p.file(addressDir, e.Name())) {
 			continue
 		}
 		a, rerr := from.Address(e.Name())

@@ -6,8 +6,6 @@ import (
 	"maps"
 	"reflect"
 	"sync"
-
-	"fleet.example/fleet/core/durable"
 )
 
 // linkWriter combines concurrent link changes into one write. A command for many machines therefore does
@@ -50,7 +48,7 @@ func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) e
 
 func (p *Plane) writeLinks(ctx context.Context, changes []*linkChange) error {
 	var f linkFile
-	err := durable.UpdateJSON(ctx, p.file("links.json"), &f, func() error {
+	err := p.update(ctx, "links.json", &f, func() error {
 		if f.Links == nil {
 			f.Links = map[string]Link{}
 		}

@@ -39,7 +39,7 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 func CurrentPlane(c *command.Call) (*Plane, error) {
 	d, url := DirsOf(c.Getenv), c.String("plane")
 	if pin := c.String("ca-pin"); pin != "" {
-		return d.openPinned(c.Context.Context, url, pin)
+		return d.openPinned(c.Context.Context, url, pin, c.String("token-file") != "")
 	}
 	p, err := d.OpenPlane(url)
 	if errors.Is(err, ErrNoPlane) && c.String("token-file") != "" {

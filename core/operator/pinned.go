@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
 )
@@ -31,8 +30,15 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 
 // openPinned is like OpenPlane, but also accepts a plane that this computer does not know yet. It then fetches
 // and stores the plane's root certificate. The default plane does not change.
-func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
+//
+// A container often has no home directory that it can write to. With a token, the root certificate then stays
+// in memory.
+func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Plane, error) {
+	var noState error
 	p, err := d.OpenPlane(url)
+	if f := fault.Of(err); f != nil && f.Hint == stateHint && token {
+		noState, err = err, ErrNoPlane
+	}
 	switch {
 	case err == nil:
 		if ok, err := hasPin(p.RootsPEM(), pin); ok || err != nil {
@@ -53,11 +59,14 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string) (*Plane, error) {
 	if err != nil {
 		return nil, err
 	}
+	if noState != nil {
+		return &Plane{rec: planeRecord{URL: url, RootsPEM: roots}, noState: noState}, nil
+	}
 	p = &Plane{}
 	if p.dir, err = d.planeDir(url); err != nil {
 		return nil, err
 	}
-	return p, durable.UpdateJSON(ctx, p.file("plane.json"), &p.rec, func() error {
+	return p, p.update(ctx, "plane.json", &p.rec, func() error {
 		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a concurrent login has stored different root certificates
 			return differsFromLogin(url)
 		}

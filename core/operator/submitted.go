@@ -46,7 +46,7 @@ func (p *Plane) Submitted(machine, id string) []wire.Exact {
 	}
 	var s Submitted
 	// On some file systems, two IDs that differ only in letter case map to the same file.
-	if durable.ReadJSON(filepath.Join(p.dir, submittedDir, machine+"."+id), &s) != nil || s.ID != id {
+	if durable.ReadJSON(p.file(submittedDir, machine+"."+id), &s) != nil || s.ID != id {
 		return nil
 	}
 	return s.Argv
@@ -54,7 +54,7 @@ func (p *Plane) Submitted(machine, id string) []wire.Exact {
 
 // SweepSubmitted deletes expired copies of order commands. If too many remain, it also deletes the oldest.
 func (p *Plane) SweepSubmitted(now time.Time) error {
-	all, err := os.ReadDir(filepath.Join(p.dir, submittedDir))
+	all, err := os.ReadDir(p.file(submittedDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 		if i < maxSubmitted && room >= 0 && now.Sub(st.ModTime()) < submittedFor {
 			continue
 		}
-		if rerr := os.Remove(filepath.Join(p.dir, submittedDir, st.Name())); err == nil && !os.IsNotExist(rerr) {
+		if rerr := os.Remove(p.file(submittedDir, st.Name())); err == nil && !os.IsNotExist(rerr) {
 			err = rerr
 		}
 	}
@@ -83,7 +83,7 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 // copySubmitted copies the recorded order commands from another Plane's state, and returns the first error. It
 // uses hard links, which are fast to create and preserve the modification times.
 func (p *Plane) copySubmitted(from *Plane) error {
-	all, err := os.ReadDir(filepath.Join(from.dir, submittedDir))
+	all, err := os.ReadDir(from.file(submittedDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
@@ -92,7 +92,7 @@ func (p *Plane) copySubmitted(from *Plane) error {
 		return derr
 	}
 	for _, e := range all {
-		if lerr := os.Link(filepath.Join(from.dir, submittedDir, e.Name()), filepath.Join(dir, e.Name())); !os.IsExist(lerr) {
+		if lerr := os.Link(from.file(submittedDir, e.Name()), filepath.Join(dir, e.Name())); !os.IsExist(lerr) {
 			err = cmp.Or(err, lerr)
 		}
 	}
@@ -101,7 +101,10 @@ func (p *Plane) copySubmitted(from *Plane) error {
 
 // subdir returns a private subdirectory for this plane's state, creating it if necessary.
 func (p *Plane) subdir(name string) (string, error) {
-	return Dirs{UID: os.Getuid()}.private(filepath.Join(p.dir, name))
+	if p.noState != nil {
+		return "", p.noState
+	}
+	return Dirs{UID: os.Getuid()}.private(p.file(name))
 }
 
 func writeJSON(path string, v any) error {

@@ -33,7 +33,7 @@ func (p *Plane) URLs() (URLs, error) {
 // plane moved. Each plane creates its own root certificate, so logins that share a root belong to the same
 // plane. For a plane with a publicly trusted certificate, otherLogins returns nil.
 func (p *Plane) otherLogins() (all []*Plane) {
-	if p.RootsPEM() == planeclient.SystemRoots {
+	if p.RootsPEM() == planeclient.SystemRoots || p.noState != nil {
 		return nil
 	}
 	dirs, _ := filepath.Glob(filepath.Join(filepath.Dir(p.dir), "*"))
@@ -53,7 +53,7 @@ func (p *Plane) otherLogins() (all []*Plane) {
 // as the target of the current URL rotation.
 func (p *Plane) KeepURLs(ctx context.Context, to string, known ...string) error {
 	var u URLs
-	return durable.UpdateJSON(ctx, p.file("urls.json"), &u, func() error {
+	return p.update(ctx, "urls.json", &u, func() error {
 		u = u.with(known...)
 		if to != "" {
 			u = u.with(to)
