@@ -6,13 +6,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/wire"
 )
 
 func TestLongListIsSortedThroughFile(t *testing.T) {
-	s := &roomSorter{view: listView{room: rooms["cpus"]}, dir: t.TempDir()}
+	s := &listSorter{view: listView{key: sortKeys["cpus"]}, dir: t.TempDir()}
 	defer s.close()
 	const n = 100
 	for i := range n {
@@ -70,5 +71,14 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "ls", Run: run}}}
 	if exit := app.Main([]string{"fleet", "ls"}, command.IO{Stdout: &out, Stderr: &out}); exit != 0 || out.Len() > 3*len(huge) {
 		t.Errorf("exit %d after %d bytes", exit, out.Len())
+	}
+}
+
+func TestSortByAgePutsOldestCheckFirst(t *testing.T) {
+	at := func(s int64) *wire.Time { return &wire.Time{Time: time.Unix(s, 0)} }
+	list := []wire.Machine{{Name: "a"}, {Name: "b", LastCheck: at(2)}, {Name: "c", LastCheck: at(1)}}
+	listView{key: sortKeys["age"]}.sort(list)
+	if got := list[0].Name + list[1].Name + list[2].Name; got != "cba" {
+		t.Errorf("got the order %s, want cba", got)
 	}
 }

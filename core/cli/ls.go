@@ -28,13 +28,14 @@ A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot,
 update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
 
 -o wide adds the rounded capacity from the last check, the agent's version, the account and host of
-your link, and the labels. --sort puts the machine with the most room first.
+your link, and the labels. --sort puts the machine with the most room first, or with age, the
+one that has been silent for the longest time.
 
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: append(append(command.JSONFlags(true), fanout.SelectFlags()...),
 			&ufcli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` of the table: wide adds more columns"},
-			&ufcli.StringFlag{Name: "sort", Value: "name", Usage: "sort by `KEY`: " + sortKeys},
+			&ufcli.StringFlag{Name: "sort", Value: "name", Usage: "sort by `KEY`: " + sortNames},
 			&ufcli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "keep the list up to date; with --jsonl, print each change"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			f, err := listFilter(c)
@@ -81,10 +82,10 @@ func noteRefused(c *command.Call, list wire.Machines) {
 // printMachines prints a machine list page by page, as the pages arrive.
 func printMachines(c *command.Call, view listView, pages func(each func(page wire.Machines, memory int) error) error) error {
 	out := newLongList(c, view.grid)
-	sorter := &roomSorter{view: view, dir: c.Getenv("TMPDIR")}
+	sorter := &listSorter{view: view, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.add
-	if view.room != nil {
+	if view.key != nil {
 		add = func(m *wire.Machine, _ int) error { return sorter.add(m) }
 	}
 	err := pages(func(page wire.Machines, memory int) error {

@@ -13,16 +13,16 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Size limits for the JSON rows that a roomSorter holds, in bytes.
+// Size limits for the JSON rows that a listSorter holds, in bytes.
 const (
 	sortInMemory = 4 << 20
 	sortInFile   = 8 << 30
 )
 
-// roomSorter sorts machines by spare capacity, such as free memory. The plane cannot paginate in this order,
-// because capacities change between requests. A long list spills to an unlinked temporary file, and only 24
+// listSorter sorts machines by a number, such as their free memory. The plane cannot paginate in this order,
+// because the numbers change between requests. A long list spills to an unlinked temporary file, and only 24
 // bytes per row stay in memory.
-type roomSorter struct {
+type listSorter struct {
 	view    listView
 	dir     string // directory for the temporary file; "" means the system default
 	rows    []sortedRow
@@ -32,18 +32,18 @@ type roomSorter struct {
 }
 
 type sortedRow struct {
-	room       float64
+	key        float64
 	start, end int64
 }
 
-func (s *roomSorter) add(m *wire.Machine) error {
+func (s *listSorter) add(m *wire.Machine) error {
 	start := s.written + int64(s.rest.Len())
 	if start > sortInFile {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(sortInFile)).
 			WithHint("select fewer machines, for example with --selector")
 	}
 	b := m.AppendJSON(s.rest.AvailableBuffer())
-	s.rows = append(s.rows, sortedRow{s.view.roomOf(m), start, start + int64(len(b))})
+	s.rows = append(s.rows, sortedRow{s.view.key(m), start, start + int64(len(b))})
 	if s.rest.Write(b); s.rest.Len() < sortInMemory {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (s *roomSorter) add(m *wire.Machine) error {
 	return nil
 }
 
-func (s *roomSorter) spill() (err error) {
+func (s *listSorter) spill() (err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp(s.dir, "fleet-sort-"); err != nil { // CreateTemp uses mode 0600
 			return err
@@ -67,9 +67,9 @@ func (s *roomSorter) spill() (err error) {
 	return err
 }
 
-// each calls f for every machine, starting with the most spare capacity. Ties keep their original order.
-func (s *roomSorter) each(f func(m *wire.Machine, size int) error) error {
-	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.room, a.room), cmp.Compare(a.start, b.start)) })
+// each calls f for every machine, starting with the highest key. Ties keep their original order.
+func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
+	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.key, a.key), cmp.Compare(a.start, b.start)) })
 	var m wire.Machine
 	for _, row := range s.rows {
 		b := make([]byte, row.end-row.start)
@@ -88,7 +88,7 @@ func (s *roomSorter) each(f func(m *wire.Machine, size int) error) error {
 	return nil
 }
 
-func (s *roomSorter) close() {
+func (s *listSorter) close() {
 	if s.file != nil {
 		s.file.Close()
 	}

@@ -18,29 +18,49 @@ import (
 
 // listView holds the sort order and the columns of fleet ls.
 type listView struct {
-	room  func(*wire.Capacity) float64 // the sort key, highest first; if nil, machines are sorted by name
+	key   func(*wire.Machine) float64 // the sort key, highest first; if nil, machines are sorted by name
 	wide  bool
 	links func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
-const sortKeys = "name, free-memory, free-disk, cpus or load"
+const sortNames = "name, age, free-memory, free-disk, cpus or load"
 
-// rooms maps each --sort value to a function that computes a machine's sort key.
-var rooms = map[string]func(*wire.Capacity) float64{
+// sortKeys maps each --sort value to a function that computes a machine's sort key.
+var sortKeys = map[string]func(*wire.Machine) float64{
 	"name":        nil,
-	"free-memory": func(c *wire.Capacity) float64 { return float64(c.MemoryBytes) },
-	"free-disk":   func(c *wire.Capacity) float64 { return float64(c.DiskBytes) },
-	"cpus":        func(c *wire.Capacity) float64 { return float64(c.CPUs) },
-	"load":        func(c *wire.Capacity) float64 { return -c.Load / float64(max(1, c.CPUs)) },
+	"age":         byAge,
+	"free-memory": byCapacity(func(c *wire.Capacity) float64 { return float64(c.MemoryBytes) }),
+	"free-disk":   byCapacity(func(c *wire.Capacity) float64 { return float64(c.DiskBytes) }),
+	"cpus":        byCapacity(func(c *wire.Capacity) float64 { return float64(c.CPUs) }),
+	"load":        byCapacity(func(c *wire.Capacity) float64 { return -c.Load / float64(max(1, c.CPUs)) }),
+}
+
+// byAge puts the oldest check first. It uses the time of the check, because the pages of a long list have their
+// ages from different moments. A machine that has never checked comes last.
+func byAge(m *wire.Machine) float64 {
+	if m.LastCheck == nil {
+		return math.Inf(-1)
+	}
+	return -float64(m.LastCheck.UnixMilli())
+}
+
+// byCapacity puts the machine with the most room first. A machine with unknown capacity comes last.
+func byCapacity(room func(*wire.Capacity) float64) func(*wire.Machine) float64 {
+	return func(m *wire.Machine) float64 {
+		if m.Capacity == nil {
+			return math.Inf(-1)
+		}
+		return room(m.Capacity)
+	}
 }
 
 func listViewOf(c *command.Call) (listView, error) {
-	room, known := rooms[c.String("sort")]
-	v := listView{room: room, wide: c.String("output") == "wide"}
+	key, known := sortKeys[c.String("sort")]
+	v := listView{key: key, wide: c.String("output") == "wide"}
 	v.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
 	switch {
 	case !known:
-		return v, fault.Usagef("--sort must be %s, not %q", sortKeys, c.String("sort"))
+		return v, fault.Usagef("--sort must be %s, not %q", sortNames, c.String("sort"))
 	case !v.wide && c.IsSet("output"):
 		return v, fault.Usagef("-o must be wide, not %q", c.String("output")).WithHint("--json and --jsonl print JSON")
 	case !v.wide:
@@ -71,21 +91,13 @@ func (v listView) link(id string) operator.Link {
 	return links[id]
 }
 
-// sort orders the machines according to --sort, breaking ties by name. Machines with unknown capacity come
-// last.
+// sort orders the machines according to --sort, breaking ties by name.
 func (v listView) sort(machines []wire.Machine) {
 	planeclient.SortMachines(machines)
-	if v.room == nil {
+	if v.key == nil {
 		return
 	}
-	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(v.roomOf(&b), v.roomOf(&a)) })
-}
-
-func (v listView) roomOf(m *wire.Machine) float64 {
-	if m.Capacity == nil {
-		return math.Inf(-1)
-	}
-	return v.room(m.Capacity)
+	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(v.key(&b), v.key(&a)) })
 }
 
 func (v listView) grid(machines []wire.Machine) *grid {
