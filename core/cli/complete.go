@@ -42,7 +42,12 @@ func completeValues(ctx context.Context, c *command.Call, s command.Slot) (found
 	case s.Takes("HOST"):
 		for _, l := range storedLinks(c) {
 			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
+			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) { // see operator.FindHost
+				found = append(found, command.Candidate{Word: l.Name, Description: l.Host})
+			}
 		}
+	case s.Command == "ls" && s.Flag == "output":
+		found = []command.Candidate{{Word: "wide"}}
 	case s.Takes("SHELL"):
 		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
 	}

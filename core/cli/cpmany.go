@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -83,6 +84,10 @@ func copyArguments(c *command.Call, selector bool) (sources []copyPlace, dst cop
 	last := len(c.Args) - 1
 	dst = *parsePlace(c.Args[last])
 	if selector {
+		if i := slices.IndexFunc(c.Args[:last], func(word string) bool { return strings.HasPrefix(word, ":") }); i >= 0 {
+			return nil, dst, fault.Usagef("cannot copy from %q: a selector chooses only the machines to copy to", c.Args[i]).
+				WithHint("name one machine as the source: %s", command.Quote("MACHINE"+c.Args[i]))
+		}
 		path, ok := strings.CutPrefix(dst.word, ":")
 		if !ok {
 			return nil, dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).

@@ -387,7 +387,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 			t.Errorf("%q to %q: %d, want %d", tt.a, tt.b, got, tt.want)
 		}
 	}
-	if near := nearest("zzzzz", []string{"exec", "logs"}); len(near) != 0 {
+	if near := Nearest("zzzzz", []string{"exec", "logs"}); len(near) != 0 {
 		t.Error(near)
 	}
 }

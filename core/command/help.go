@@ -56,11 +56,11 @@ func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error
 }
 
 func (a *App) unknownCommand(inv *invocation) error {
-	name, table := commandLine(a.Name, "", inv.path), a.Commands
+	name, table := commandLine(a.Name, "", inv.path), slices.Concat(a.Commands, a.external())
 	if inv.leaf != nil {
 		table = inv.leaf.Sub
 	}
-	near := meant(inv.unknown, shownNames(table), func(n string) string { return name + " " + n })
+	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
 	return fault.Usagef("%s has no command %q", name, inv.unknown).
 		WithHint("%s", joined(near, commandLine(a.Name, "help", inv.path)+" lists the commands"))
 }

@@ -7,10 +7,32 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// meant suggests corrections for a mistyped word, as in "did you mean ls?". It returns "" if no name is
-// similar.
+// synonyms lists the words that gh, kubectl, docker and systemctl use for the same command or flag. A hint
+// suggests the first word of the line that exists.
+var synonyms = []string{
+	"ls list get ps", "show describe view inspect", "rm delete remove", "add create new", "overview status", "login auth",
+	"shell ssh", "exec run", "cp copy scp", "forward port-forward", "update upgrade", "drain cordon", "undrain uncordon",
+	"sort sort-by", "yes force",
+}
+
+// synonym returns the name that has the same meaning as the word, or "" if there is none.
+func synonym(word string, names []string) string {
+	for _, line := range synonyms {
+		words := strings.Fields(line)
+		if i := slices.IndexFunc(words, func(w string) bool { return slices.Contains(names, w) }); i >= 0 && slices.Contains(words, word) {
+			return words[i]
+		}
+	}
+	return ""
+}
+
+// meant suggests corrections for an unknown command or flag, as in "did you mean ls?". It returns "" if no
+// name is similar.
 func meant(word string, names []string, show func(name string) string) string {
-	near := nearest(word, names)
+	near := Nearest(word, names)
+	if same := synonym(word, names); same != "" {
+		near = []string{same}
+	}
 	for i, n := range near {
 		near[i] = show(n)
 	}
@@ -23,9 +45,9 @@ func meant(word string, names []string, show func(name string) string) string {
 // maxNear is the maximum number of names in a hint.
 const maxNear = 3
 
-// nearest returns the names that are closest to a mistyped word. The edit distance can be up to a third of the
+// Nearest returns the names that are closest to a mistyped word. The edit distance can be up to a third of the
 // word's length.
-func nearest(word string, names []string) []string {
+func Nearest(word string, names []string) []string {
 	best := max(1, len(word)/3) + 1
 	var near []string
 	for _, n := range names {

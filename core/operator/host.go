@@ -2,6 +2,8 @@ package operator
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 
 	"fleet.example/fleet/core/command"
@@ -55,4 +57,27 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.Flags.Args()...)...))
 	}
 	return h, nil
+}
+
+// ExplainHost adds a hint to the error of a command whose HOST argument is unknown to DNS, if the argument is
+// the name of a linked machine or resembles one. It returns all other errors unchanged. The hint only suggests
+// the machine, because a machine can choose its own name.
+func ExplainHost(c *command.Call, word string, err error) error {
+	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
+		return err
+	}
+	p, noPlane := DirsOf(c.Getenv).OpenPlane(c.String("plane"))
+	if noPlane != nil {
+		return err
+	}
+	links, _ := p.Links() // without links, there is no hint
+	var names []string
+	for _, l := range links {
+		names = append(names, l.Name)
+	}
+	for _, name := range command.Nearest(word, names) {
+		l := links[slices.Index(names, name)]
+		return fault.Of(err).WithHint("did you mean the machine %s at %s? Then use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
+	}
+	return err
 }

@@ -73,7 +73,7 @@ func attach(b Build, table []*command.Command, group string) []*command.Command 
 				if err != nil {
 					return err
 				}
-				return run(ctx, e, c)
+				return operator.ExplainHost(c, destination(c), run(ctx, e, c))
 			}
 		}
 		if run := bare[group+c.Name]; run != nil {

@@ -77,7 +77,11 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 // CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
 func CheckWord(word string) error {
 	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
-		return fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
+		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
+		if _, err := wire.ParseSelector(word); err == nil && word != "" {
+			return f.WithHint("commands for many machines select by labels with -l %s", command.Quote(word))
+		}
+		return f
 	}
 	return nil
 }
