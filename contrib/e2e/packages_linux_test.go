@@ -183,7 +183,7 @@ rm -r /opt/fleet /usr/libexec/fleet`, artifacts))
 	s.checkNoTrace()
 
 	const installDeb, removeDeb = "dpkg -i dist/*.deb\n", "dpkg --purge fleet fleet-plane\n"
-	s.as("root", installDeb+`test "$(stat -c %U:%a /var/lib/fleet)" = fleet:700; test -x /usr/share/fleet/notify/mail.sh`)
+	s.as("root", installDeb+`test "$(stat -c %U:%a /var/lib/fleet)" = fleet:700; test -x /usr/share/fleet/notify/mail.sh; dpkg -s fleet-plane | grep "^Recommends: curl"`)
 	s.checkShellsAndManual()
 	s.as("root", removeDeb)
 	s.checkNoTrace()

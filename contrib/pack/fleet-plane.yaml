@@ -21,6 +21,7 @@ scripts:
   postinstall: scripts/postinstall.sh
   preremove: scripts/preremove.sh
   postremove: scripts/postremove.sh
+# The programs in share/fleet/notify need curl.
 overrides:
-  deb: {depends: [passwd]}
-  rpm: {depends: [/usr/sbin/useradd]}
+  deb: {depends: [passwd], recommends: [curl]}
+  rpm: {depends: [/usr/sbin/useradd], recommends: [/usr/bin/curl]}
