@@ -87,6 +87,13 @@ func TestDocsHaveNoBrokenLinks(t *testing.T) {
 	}
 }
 
+func TestReadmeShowsPicture(t *testing.T) {
+	b, err := os.ReadFile("../../README.md")
+	if _, missing := os.Stat("../../docs/overview.png"); err != nil || missing != nil || !strings.Contains(string(b), `<img src="docs/overview.png"`) {
+		t.Error("the README must show docs/overview.png", err, missing)
+	}
+}
+
 // cited finds the numbers of rules in comments.
 var cited = regexp.MustCompile(`\bR([0-9]{1,2})\b`)
 
