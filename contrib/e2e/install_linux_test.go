@@ -260,6 +260,9 @@ func TestInstallOnManyHosts(t *testing.T) {
 			t.Errorf("want the same machine ID in the plane and in the result, got %+v %+v", one, m.results[one.Name])
 		}
 	}
+	if r = w.input("eve@"+h.Addr()+" name=one\n", "fleet", append(hosts, "--dry-run")...); !strings.Contains(r.String(), "is also named one") {
+		t.Errorf("want a warning that the name is taken, got %s", r)
+	}
 	// --json prints one document.
 	var doc wire.Results
 	edited := saved.Forms(strings.Replace(list, "label.env=a", `Label.env="b" label.rack=7 # moved`, 1))["UTF-16LE"]

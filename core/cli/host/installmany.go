@@ -44,7 +44,7 @@ func installMany(ctx context.Context, e *env, p *operator.Plane, client *planecl
 	}
 	return manyHosts.Over(ctx, e.call, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if at.Bool("dry-run") {
-			return r.preview(ctx, todo[at.Name])
+			return r.preview(ctx, at, todo[at.Name])
 		}
 		return r.install(ctx, at, todo[at.Name])
 	})
@@ -91,7 +91,7 @@ func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options)
 
 // preview reports what an install would change. It does not connect to the host, so it recognizes only
 // linked machines.
-func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcome, error) {
+func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
 	for _, l := range r.byHost[o.Host] {
 		flags, err := sshconfig.FlagsOf(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
@@ -106,10 +106,21 @@ func (r hostsRun) preview(ctx context.Context, o install.Options) (fanout.Outcom
 			return fanout.Outcome{}, err
 		}
 		changes := slices.Concat(differences(m, o))
+		if o.Name != m.Name {
+			r.noteNamesakes(ctx, at, o.Name)
+		}
 		return fanout.Outcome{Changes: changes, Words: "is " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
 	}
 	changes := slices.Concat(differences(wire.Machine{}, o))
+	r.noteNamesakes(ctx, at, o.Name)
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
+}
+
+// noteNamesakes warns of the machines that have a name already.
+func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
+	for _, other := range cli.Namesakes(ctx, r.client, r.links, "", name) {
+		at.Notef("%s", other.String())
+	}
 }
 
 // differences compares a machine with its entry in the hosts file.
