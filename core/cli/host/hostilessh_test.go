@@ -139,6 +139,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	for _, line := range []string{
 		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there, "trust ls", "test" + there, "test --json" + there, "install -v" + there,
 		"host link " + evilID + there, "update " + evilID, "rollback " + evilID, "uninstall " + evilID, "uninstall --json " + evilID,
+		"signers ls " + evilID, "signers rm " + evilID + " --key " + fingerprint, "proxy show " + evilID,
 	} {
 		app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: table}
 		words := append([]string{"fleet"}, strings.Fields(line)...)
