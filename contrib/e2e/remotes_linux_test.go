@@ -52,7 +52,8 @@ func difficult() []remote {
 			check: `[ "$(/usr/local/busybox/getconf LONG_BIT)" = 32 ] || echo 64`},
 
 		// Accounts with unusual start-up files, forced commands and home directories.
-		{account: lab.Account{Name: "noisy", Files: map[string]string{".bashrc": noise + "read -t 0.05 swallowed\nalias sh=false\ncd /usr\n"}},
+		{account: lab.Account{Name: "noisy", Files: map[string]string{".bashrc": noise + "read -t 0.05 swallowed\nalias sh=false\ncd /usr\n" +
+			"PATH=/opt/bash:$PATH; set -efuC -o pipefail; export SHELLOPTS\n"}}, prepare: "mkdir -p /opt/bash; ln -s /bin/bash /opt/bash/sh", // as on RHEL
 			check: `ls -d /usr/.local /usr/fleet* 2>/dev/null || true`},
 		{account: lab.Account{Name: "wrapped"}, match: "ForceCommand /usr/local/bin/wrapper\nBanner /etc/passwd",
 			check: `find . -path ./.ssh -prune -o -newer .ssh/authorized_keys ! -type l -perm /022 -print`},

@@ -33,8 +33,9 @@ type shell struct {
 }
 
 // command is the command line that starts the shell. It contains no exclamation mark, line break or inner
-// single quote, because some login shells interpret these.
-const command = `sh -c 'printf "%%s\n" %s; while IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
+// single quote, because some login shells interpret these. If sh is bash, it inherits options through an
+// exported SHELLOPTS, so the command turns off those that change the meaning of a script.
+const command = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; while IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
 
 func mark() string {
 	var b [12]byte
