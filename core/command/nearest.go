@@ -12,7 +12,7 @@ import (
 var synonyms = []string{
 	"ls list get ps", "show describe view inspect", "rm delete remove", "add create new", "overview status", "login auth",
 	"shell ssh", "exec run", "cp copy scp", "forward port-forward", "update upgrade", "drain cordon", "undrain uncordon",
-	"sort sort-by", "yes force",
+	"sort sort-by",
 }
 
 // synonym returns the name that has the same meaning as the word, or "" if there is none.

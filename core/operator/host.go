@@ -73,6 +73,9 @@ func ExplainHost(c *command.Call, word string, err error) error {
 	links, _ := p.Links() // without links, there is no hint
 	var names []string
 	for _, l := range links {
+		if l.Host == word {
+			return err // the person means this host, and DNS has failed
+		}
 		names = append(names, l.Name)
 	}
 	for _, name := range command.Nearest(word, names) {

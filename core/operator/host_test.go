@@ -16,7 +16,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 	getenv := func(name string) string { return map[string]string{"HOME": home}[name] }
 	p, err := DirsOf(getenv).SaveLogin(t.Context(), "https://plane.example", "system", "", wire.LoginAnswer{})
 	if err == nil {
-		err = p.SaveLink(t.Context(), Link{Machine: "m_1", Name: "web1", Host: "dana@h1"})
+		err = p.SaveLinks(t.Context(), []Link{{Machine: "m_1", Name: "web1", Host: "dana@h1"}, {Machine: "m_2", Name: "db", Host: "web2"}})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +24,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 	for _, c := range []struct {
 		word, lookedUp string
 		hint           bool
-	}{{"web1", "web1", true}, {"wbe1", "wbe1", true}, {"database", "database", false}, {"web1", "jump", false}} {
+	}{{"web1", "web1", true}, {"wbe1", "wbe1", true}, {"database", "database", false}, {"web1", "jump", false}, {"web2", "web2", false}} {
 		app := command.App{Name: "fleet", Flags: CommonFlags(), Commands: []*command.Command{{Name: "install", Run: func(_ context.Context, call *command.Call) error {
 			return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
 		}}}}
