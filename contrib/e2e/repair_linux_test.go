@@ -36,7 +36,10 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		{"read-only", "mount --bind $PWD $PWD; mount -o remount,bind,ro $PWD", "mount -o remount,bind,rw $PWD"},
 	} {
 		t.Log("the disk is", disk.name)
+		ended := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "before"))
+		w.prints("before", "attach", "box", ended)
 		w.sh(h, "root", "cd /home/dana; "+disk.damage)
+		w.prints("before", "attach", "box", ended)
 		w.must("fleet", "signers", "ls", "box")
 		w.must("fleet", "drain", "box")
 		w.fails(255, "draining", "exec", "box", "--", "true")
