@@ -10,6 +10,8 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
@@ -88,16 +90,14 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return "", err
 	}
-	cfg.Socket = m.socketOf(cfg.Dir)
-	if m.inReserve(cfg.Dir) {
-		cfg.Limit = min(cfg.Limit, reserveLimit)
-	}
-	// Keep starting the session even if the client disconnects. The client can retry with the same ID, and an
-	// aborted start would mark this machine as unusable.
-	if err := m.spawn(context.WithoutCancel(ctx), cfg); err != nil {
-		if !m.removeFailed(cfg.Dir) {
-			return "", ErrUnclear // the session may exist; the client can ask again with the same ID
+	err = m.startIn(ctx, cfg)
+	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // a quota can have room for the record, but not for the other files
+		if dir, ok := m.makeDirInReserve(rec); ok {
+			cfg.Dir = dir
+			err = m.startIn(ctx, cfg)
 		}
+	}
+	if err != nil {
 		return "", err
 	}
 	m.Prepare()
@@ -106,6 +106,27 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		m.Started()
 	}
 	return id, nil
+}
+
+// startIn starts a session in cfg.Dir. After any error but ErrUnclear, the command has not run and the directory
+// is gone.
+func (m *Manager) startIn(ctx context.Context, cfg *shim.Config) error {
+	cfg.Socket = m.socketOf(cfg.Dir)
+	if m.inReserve(cfg.Dir) {
+		cfg.Limit = min(cfg.Limit, reserveLimit)
+	}
+	// Keep starting the session even if the client disconnects. The client can retry with the same ID, and an
+	// aborted start would mark this machine as unusable.
+	err := m.spawn(context.WithoutCancel(ctx), cfg)
+	if err != nil && !m.removeFailed(cfg.Dir) {
+		return ErrUnclear // the session may exist; the client can ask again with the same ID
+	}
+	return err
+}
+
+// lackedSpace reports whether a session host could not create its files. It reports errors only as text.
+func lackedSpace(err error) bool {
+	return err != nil && (strings.HasSuffix(err.Error(), syscall.EDQUOT.Error()) || strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()))
 }
 
 // reserve marks the ID as starting and returns the IDs of the other starting sessions. It

@@ -107,17 +107,23 @@ func (m *Manager) makeDir(r record) (string, error) {
 			return dir, nil
 		}
 	}
-	if fallback, err := installation.PrepareFallback(m.Dirs()); err == nil && !nearlyFull(fallback) {
-		m.hasReserve.Store(true)
-		if dir, err := m.makeDirIn(m.reserveDir(), r); err == nil {
-			return dir, nil
-		}
+	if dir, ok := m.makeDirInReserve(r); ok {
+		return dir, nil
 	}
 	dir, err := m.makeDirIn(m.Dir, r) // the remaining space, or root's reserved blocks, may still be enough
 	if err != nil {
 		return "", fmt.Errorf("cannot create session directory: %w", err)
 	}
 	return dir, nil
+}
+
+func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
+	if fallback, err := installation.PrepareFallback(m.Dirs()); err != nil || nearlyFull(fallback) {
+		return "", false
+	}
+	m.hasReserve.Store(true)
+	dir, err := m.makeDirIn(m.reserveDir(), r)
+	return dir, err == nil
 }
 
 // nearlyFull reports whether a file system has too little space for a session. A file system without a limit

@@ -40,6 +40,18 @@ func newManager(t *testing.T, script string) *Manager {
 	return m
 }
 
+// statfs(2) does not show a quota, so only the session host finds out that its files do not fit.
+func TestSessionMovesToReserveIfQuotaEndsDuringStart(t *testing.T) { // R34
+	m := newManager(t, `case $c in */reserve/*) printf + ;; *) printf '%s' '-cannot write lock: `+syscall.EDQUOT.Error()+`' ;; esac >&3`)
+	if err := os.Chmod(m.Run, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	id, err := m.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
+	if left, _ := os.ReadDir(m.Dir); err != nil || !m.inReserve(m.dirOf(id)) || len(left) > 0 {
+		t.Errorf("error %v, directory %s, left on the disk: %v", err, m.dirOf(id), left)
+	}
+}
+
 // If the first attempt to list the sessions fails, a later call of Running lists them.
 func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	m := &Manager{Dir: filepath.Join(t.TempDir(), "sessions")}
