@@ -45,11 +45,7 @@ func (w *answerer) offer(at *time.Time, lines int) {
 	case <-w.next:
 	default:
 	}
-	if at == nil {
-		return
-	}
-	// Every later check echoes this time, so ignore a time that cannot be encoded.
-	if _, err := at.MarshalText(); err == nil {
+	if at != nil {
 		w.next <- request{*at, lines}
 	}
 }

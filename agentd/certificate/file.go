@@ -76,7 +76,7 @@ func (f file) sum() string {
 	f.Sum = ""
 	b, err := json.Marshal(f)
 	if err != nil {
-		panic(err) // json.Marshal cannot fail for strings and times
+		panic(err) // json.Marshal cannot fail for strings, and for the times that Held.with accepts
 	}
 	s := sha256.Sum256(b)
 	return hex.EncodeToString(s[:])
@@ -165,9 +165,12 @@ func (h *Held) with(a wire.CertificateAnswer, plane string) (*Held, error) {
 	}
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
-	n.chain, n.URL, n.Plane, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt, leaf.NotAfter, &c
-	if last := a.IssuedAt.Add(maxLife); last.Before(n.Expires) {
+	n.chain, n.URL, n.Plane, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
+	if last := n.IssuedAt.Add(maxLife); last.Before(n.Expires) {
 		n.Expires = last
+	}
+	if n.IssuedAt.Year() < 0 || n.Expires.Year() > 9999 { // the file could not hold these times
+		return nil, errors.New("the plane's answer contains a certificate with an impossible date")
 	}
 	n.at = renewAt()
 	return &n, nil

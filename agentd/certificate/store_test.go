@@ -5,6 +5,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/asn1"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -256,6 +257,34 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	}
 	if s.Next().TLS != nil {
 		t.Error("a part of a refused answer was kept")
+	}
+}
+
+// Package time parses times that it cannot encode: those in the zone +24:00, and those after the year 9999 in UTC.
+func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
+	a, now := newAuthority(t), time.Now().Truncate(time.Second)
+	d := &disk{files: map[string][]byte{}, left: -1}
+	s := d.open()
+	h, _ := s.Stage(now)
+	answer := a.answer(t, h, now, century)
+	answer.IssuedAt = now.In(time.FixedZone("", 24*60*60))
+	if _, err := s.Certified(h, answer, "https://plane.example"); err != nil || !d.open().Next().IssuedAt.Equal(now) {
+		t.Error(err)
+	}
+
+	// Package x509 writes only UTC, so replace the expiry by hand. The machine does not verify the signature.
+	block, _ := pem.Decode([]byte(answer.Chain))
+	var cert, fields, validity []asn1.RawValue
+	asn1.Unmarshal(block.Bytes, &cert)
+	asn1.Unmarshal(cert[0].FullBytes, &fields)
+	asn1.Unmarshal(fields[4].FullBytes, &validity)
+	validity[1] = asn1.RawValue{Tag: asn1.TagGeneralizedTime, Bytes: []byte("99991231235959-0100")}
+	fields[4].FullBytes, _ = asn1.Marshal(validity)
+	cert[0].FullBytes, _ = asn1.Marshal(fields)
+	block.Bytes, _ = asn1.Marshal(cert)
+	answer.Chain, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
+	if _, err := s.Certified(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "impossible date") {
+		t.Error(err)
 	}
 }
 

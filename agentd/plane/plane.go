@@ -174,7 +174,7 @@ func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wir
 }
 
 // checkAnswer validates the plane's response to a check. It returns an error if the response is for another
-// machine. A malformed interval or `Mark` field is merely cleared, because the machine can work without it.
+// machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
 func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
 		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine"}
@@ -182,6 +182,12 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestFloorS} {
 		if math.IsNaN(*v) || *v < 0 || *v > 30*24*3600 {
 			*v = 0
+		}
+	}
+	// The machine stores and repeats the time of a request. Package time parses some times that it cannot encode.
+	for _, at := range []**time.Time{&a.Requests.Rotate, &a.Requests.Logs, &a.Requests.Probe} {
+		if _, err := json.Marshal(*at); err != nil {
+			*at = nil
 		}
 	}
 	// The machine repeats a.Mark in a header of its next check. With a malformed mark, net/http

@@ -122,6 +122,21 @@ func TestRequestContainsGateToken(t *testing.T) {
 	}
 }
 
+// Package time parses the zone +24:00, but cannot encode it. The machine stores the time of a rotation request, and
+// repeats the time of every request in its checks.
+func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
+	p, doc := fakeplane.Start(t)
+	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
+		const at = `"2026-01-02T03:04:05+24:00"`
+		io.WriteString(w, `{"machine":"`+doc.Machine+`","requests":{"rotate":`+at+`,"logs":`+at+`,"probe":`+at+`}}`)
+		return true
+	}
+	a, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}"))
+	if err != nil || a.Requests != (wire.Requests{}) {
+		t.Errorf("%+v, %v", a, err)
+	}
+}
+
 // The machine repeats the mark of an answer in a header of its next check. If the client kept one
 // of the marks below, net/http would refuse to send that check.
 func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
