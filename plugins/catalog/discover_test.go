@@ -176,6 +176,17 @@ func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 	}
 }
 
+func TestOwnPluginsOfWritableLockAreRefused(t *testing.T) { // R40
+	c, d := home(t)
+	withOwn(t, d)
+	if err := os.Chmod(filepath.Join(d, "own", lock.FileName), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Find(sdk.KindProbe, "host"); err == nil || !strings.Contains(err.Error(), "other accounts can write") {
+		t.Error(err)
+	}
+}
+
 func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	c, d := home(t)
 	withOwn(t, d)
