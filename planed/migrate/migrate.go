@@ -226,8 +226,11 @@ func (m *move) toFile(ctx context.Context) error {
 // fetch copies the database into the bbolt file. The file is fenced (marked as unusable) until the migration
 // completes.
 func (m *move) fetch(ctx context.Context, token string) error {
-	if old, err := bolt.FenceOf(m.path); err == nil && old == "" || errors.Is(err, bolt.ErrInUse) {
+	switch old, err := bolt.FenceOf(m.path); {
+	case err == nil && old == "" || errors.Is(err, bolt.ErrInUse):
 		return refuse("%s is a working store, which planed never overwrites", m.path).WithHint("move it to another place")
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it to another place")
 	}
 	if err := durable.SweepFile(m.path); err != nil {
 		return err

@@ -211,6 +211,9 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 		t.Fatal("the database does not serve after a failed move")
 	}
 	must(t, sql(`UPDATE audit SET seq = 3 WHERE seq = 99`))
+	unknown := copied() // the file may be a store that can be repaired
+	must(t, os.Truncate(filepath.Join(unknown.Dir, datadir.FileStore), 3*4096))
+	refused(ToFile, unknown, "cannot tell whether")
 	replica := copied()
 	_, err = ToFile(t.Context(), o)
 	must(t, err)
