@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/contrib/pgtest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
@@ -212,6 +214,49 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	p.start()
 	if _, err := p.login(stolen, ""); err == nil {
 		t.Error("the stolen key works")
+	}
+}
+
+// The restore locks a removed person who still owns machines in the backup. Later changes of a person with the
+// same name must not undo this.
+func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
+	p := newPlane(t)
+	owner := p.owner()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	join := func(name string, key ssh.Signer) {
+		inv, err := owner.Invite(t.Context(), wire.PersonRequest{Name: name, Role: wire.RoleMember})
+		must(nil, err)
+		must(p.login(key, inv.Invitation))
+	}
+	removed := newKey(t)
+	join("mo", removed)
+	b := p.newBox()
+	b.admit(owner, "box")
+	must(owner.Transfer(t.Context(), b.id, wire.TransferRequest{To: "mo"}))
+	backup := filepath.Join(t.TempDir(), "backup.db")
+	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
+		t.Fatal(errOut)
+	}
+
+	join("eve", newKey(t))
+	must(owner.Transfer(t.Context(), b.id, wire.TransferRequest{To: "eve"}))
+	must(owner.RemovePerson(t.Context(), "mo"))
+	join("mo", newKey(t))
+	must(owner.LockPerson(t.Context(), "mo"))
+	must(owner.UnlockPerson(t.Context(), "mo"))
+	log := p.auditCopy(owner, "audit.jsonl")
+	p.term()
+	if out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != 0 {
+		t.Fatal(out, errOut)
+	}
+	p.start()
+	if _, err := p.login(removed, ""); err == nil {
+		t.Error("the removed person logs in")
 	}
 }
 

@@ -62,6 +62,7 @@ type replay struct {
 	out      *Replayed
 	machines map[string]*fate
 	order    []string
+	removed  map[string]bool // names of removed persons; later entries with such a name are about somebody else
 }
 
 func (p *replay) fate(id string) *fate {
@@ -82,7 +83,7 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	switch {
 	case kind == "machine":
 		return p.machine(ctx, e, name, by)
-	case kind == "person":
+	case kind == "person" && !p.removed[name]:
 		return p.person(ctx, e, name, by)
 	case e.Action == "token.delete":
 		err := p.st.DeleteToken(ctx, name, by, e.At.Time)
@@ -140,7 +141,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	case "person.unlock":
 		change.Unlock = true
 	case "person.remove":
-		change.Remove, list = true, &p.out.Removed
+		change.Remove, list, p.removed[name] = true, &p.out.Removed, true
 	case "person.key_remove":
 		word = e.Detail["key"]
 		change.RemoveKey, list = word, &p.out.Keys

@@ -244,7 +244,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 			WithHint("use a complete copy of the audit log: the file of planed serve --audit-sink, or the output of fleet audit --jsonl")
 	}
 	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
-	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}}
+	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, removed: map[string]bool{}}
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		r.Replayed.Entries++
