@@ -69,6 +69,22 @@ func TestRepeatedInstallSaysThatCredentialIsInstalled(t *testing.T) { // R6
 	}
 }
 
+// unreadable is a data directory whose files cannot be read.
+type unreadable struct{ credential.Dir }
+
+func (unreadable) Read(string) ([]byte, error) { return nil, syscall.EIO }
+
+// For a machine that is not admitted, enroll replaces the signers with those of the bundle.
+func TestEnrollDoesNotTakeUnreadableCredentialForMissing(t *testing.T) { // R6
+	creds := credential.Open(unreadable{})
+	if _, err := admitted(creds, "https://plane.example", false); err == nil || fault.Of(err).Code != "credential_unreadable" {
+		t.Error(err)
+	}
+	if m, err := admitted(creds, "https://plane.example", true); m != "" || err != nil {
+		t.Errorf("with --replace: %q, %v", m, err)
+	}
+}
+
 func TestEnrollLeavesAnotherPlaneOnlyWithReplace(t *testing.T) { // R6
 	creds := credential.Open(credential.Dir(t.TempDir()))
 	doc, err := credential.ReadDocument(strings.NewReader(aCredential(t, "https://plane.example")))

@@ -13,10 +13,12 @@ import (
 )
 
 // admitted returns the machine's ID if the machine is admitted at planeURL, and "" otherwise. It fails if the
-// machine belongs to another plane, unless `replace` is set.
+// machine belongs to another plane or its credential cannot be read, unless `replace` is set.
 func admitted(creds *credential.Store, planeURL string, replace bool) (machine string, err error) {
 	st := creds.Status()
 	switch {
+	case st.Machine == "" && !replace:
+		return "", creds.Readable()
 	case st.Machine == "" || st.Revoked:
 		return "", nil
 	case st.Plane == planeURL:

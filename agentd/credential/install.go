@@ -105,11 +105,10 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	defer unlock()
 	s.reload()
 	s.mu.Lock()
-	held, damaged, plane, record, revoked, blocked := s.held, s.damaged, s.plane, s.record, s.revoked != nil, s.blocked
+	held, damaged, plane, record, revoked := s.held, s.damaged, s.plane, s.record, s.revoked != nil
 	s.mu.Unlock()
-	if blocked != nil && !force {
-		return "", fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", blocked).
-			WithHint("make the file readable, or give --replace to install the new credential anyway")
+	if err := s.Readable(); err != nil && !force {
+		return "", err
 	}
 
 	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
@@ -158,6 +157,17 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	}
 	s.wrote(nil)
 	return outcome, nil
+}
+
+// Readable returns an error if the disk may hold a credential that could not be read.
+func (s *Store) Readable() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.blocked == nil {
+		return nil
+	}
+	return fault.New(fault.Refused, "credential_unreadable", "cannot read this machine's credential: %s", s.blocked).
+		WithHint("make the file readable, or give --replace to install the new credential anyway")
 }
 
 func newest(held [slots]*Credential) *Credential {
