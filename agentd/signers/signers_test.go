@@ -88,6 +88,19 @@ func TestDamagedListIsNotReplaced(t *testing.T) {
 	}
 }
 
+func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
+	data := t.TempDir()
+	for _, seed := range []string{"a", "b"} {
+		line, _ := key(t, seed)
+		if _, err := Add(data, []byte(line+" "+strings.Repeat("x", maxFile/2)), false); (err == nil) != (seed == "a") {
+			t.Errorf("key %s: %v", seed, err)
+		}
+	}
+	if all, err := List(data); len(all) != 1 {
+		t.Errorf("%d keys, %v", len(all), err)
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	line, _ := key(f, "a")
 	f.Add([]byte(line + " a comment\n# none\n\n"))
