@@ -67,7 +67,13 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	key := strings.Fields(w.must("fleet", "signers", "ls", "laptop"))[4]
 	w.must("fleet", "signers", "rm", "laptop", "--key", key)
 	w.fails(5, "not a signer of this machine", "signers", "rm", "laptop", "--key", key)
-	w.must("fleet", "signers", "rm", "--all", "--key", key)
+	if out := w.must("fleet", "signers", "rm", "--all", "--key", key); !strings.Contains(out, "nothing to remove") {
+		t.Errorf("want no change, got %s", out)
+	}
+	w.must("fleet", "signers", "add", "laptop")
+	if out := w.must("fleet", "signers", "rm", "--all", "--key", key, "--key", "SHA256:"+strings.Repeat("A", 43)); !strings.Contains(out, "does not accept") {
+		t.Errorf("want the removal of one of two keys, got %s", out)
+	}
 	w.fails(255, "refused (signer_unknown)", "order", "submit", "laptop", "--wait", "--", "true")
 	w.must("fleet", "signers", "add", "laptop", "--orders-only")
 	if out := w.must("fleet", "signers", "ls", "laptop"); !strings.Contains(out, key+"  orders") {

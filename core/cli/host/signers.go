@@ -44,14 +44,23 @@ func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in
 			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 		}
 		out, err := env.Agentd(ctx, *o.Link, in, args...)
-		if f := fault.Of(err); err != nil && f.Exit == fault.NotFound && f.Code == fault.CodeFailure && sel.Many() {
-			return fanout.Outcome{Words: "nothing to remove"}, nil
-		}
-		if err != nil {
+		switch missing := missingSigners(err); {
+		case err != nil && (missing == 0 || !sel.Many()):
 			return fanout.Outcome{}, err
+		case err != nil && missing == len(args[2:]): // the keys follow "signers rm"
+			return fanout.Outcome{Words: "nothing to remove"}, nil
 		}
 		return read(out)
 	}, table)
+}
+
+// missingSigners returns how many keys `agentd signers rm` did not find. It has removed the other keys. The result
+// is 0 for any other error, which says nothing about the keys.
+func missingSigners(err error) int {
+	if f := fault.Of(err); err != nil && f.Exit == fault.NotFound && strings.HasPrefix(f.Msg, "not a signer of this machine: ") {
+		return strings.Count(f.Msg, "SHA256:")
+	}
+	return 0
 }
 
 func runSignersList(ctx context.Context, e *env, c *command.Call) error {
