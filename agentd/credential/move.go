@@ -54,10 +54,10 @@ import (
 // for nothing else. A person can therefore undo the change even after the new URL has stopped working. A server
 // at the old URL can only distribute signed statements.
 //
-// Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky if the
-// machine trusts the system's roots: the old domain may change hands, and its new owner can get a trusted
-// certificate. Such a machine therefore stops asking the previous plane once askPreviousFor has passed since
-// the change.
+// Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky in two
+// cases. If the machine trusts the system's roots, the old domain may change hands, and its new owner can get a
+// trusted certificate. If the roots were replaced, the key of the old root may have leaked. Such a machine
+// therefore stops asking the previous plane once askPreviousFor has passed since the change.
 
 // Names of files in the data directory.
 const (
@@ -67,7 +67,7 @@ const (
 )
 
 // askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the
-// plane's URL or roots have changed. The limit applies only if the machine trusts the system's roots.
+// plane's URL or roots have changed. The limit applies only to the system's roots and to replaced roots.
 const askPreviousFor = 30 * 24 * time.Hour
 
 // Try tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this
@@ -431,7 +431,8 @@ func (s *Store) TrustsPrevious() bool {
 		return false
 	}
 	age := time.Since(s.replacedAt)
-	return s.former.RootsPEM != "system" || age >= 0 && age < askPreviousFor
+	own := s.former.RootsPEM != "system" && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
+	return own || age >= 0 && age < askPreviousFor
 }
 
 func (s *Store) skipped(kind string) bool {

@@ -317,6 +317,28 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 	})
 }
 
+// A person replaces a root if its key has leaked. With that key, somebody can answer as the previous plane.
+func TestTrustInReplacedRootEnds(t *testing.T) { // R26
+	dana := signer(t)
+	roots := []string{rootPEM(t, true), rootPEM(t, true)}
+	synctest.Test(t, func(t *testing.T) {
+		s, d := movable(t, dana)
+		for i, root := range roots {
+			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, placeA)), works); !moved || err != nil {
+				t.Fatal(moved, err)
+			}
+		}
+		time.Sleep(askPreviousFor - time.Minute)
+		if !s.TrustsPrevious() {
+			t.Error("the machine cannot learn that the rotation was aborted")
+		}
+		time.Sleep(time.Hour)
+		if s.TrustsPrevious() || Open(d).TrustsPrevious() {
+			t.Error("a server with a certificate of the replaced root still gets the bearer token")
+		}
+	})
+}
+
 // TestPlaneOnDiskAlwaysWorked gives a machine random statements, valid and invalid ones. Meanwhile,
 // URLs stop working, the disk fills up, and the process crashes at any disk operation. In every
 // state that a power cut can leave, plane.json must be complete. It must contain the installed
