@@ -278,7 +278,11 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 	// file descriptors.
 	deadline := time.Now().Add(8 * time.Second)
 	open := func() (*os.File, error) {
-		return os.OpenFile(filepath.Join(a.Dirs.Data, place.LockFile), os.O_RDWR|os.O_CREATE, 0o600)
+		f, err := os.OpenFile(filepath.Join(a.Dirs.Data, place.LockFile), os.O_RDWR|os.O_CREATE, 0o600)
+		if errors.Is(err, syscall.EROFS) { // a lock on a local disk needs no write access
+			return os.Open(filepath.Join(a.Dirs.Data, place.LockFile))
+		}
+		return f, err
 	}
 	f, err := open()
 	for (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && time.Now().Before(deadline) {

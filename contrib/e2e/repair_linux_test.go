@@ -56,6 +56,8 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		w.sh(h, "root", "cd /home/dana; "+disk.damage) // take the space that the agent has freed
 		w.must("fleet", "start", "box")
 		lifecycle(wire.LifecycleRunning)
+		w.must("fleet", "restart", "box")
+		w.sh(h, "dana", "flock -n -E 42 ~/.local/share/fleet-agent/*/lock true; [ $? = 42 ]") // the lock keeps a second agent out
 		w.prints("kept", "attach", "box", session)
 		w.sh(h, "root", "cd /home/dana; "+disk.repair)
 	}
