@@ -136,13 +136,17 @@ func Umask(ctx context.Context, service int) int {
 
 // Environ returns the service's environment followed by the variables from the login in ctx. The last value of
 // a variable wins. The service's PATH entries are appended to the login's, so that scripts still find programs
-// in those directories.
+// in those directories. If the login has a locale, the service's LC_ALL and similar variables are left out,
+// because they would override the login's LANG.
 func Environ(ctx context.Context, service []string) []string {
 	l := of(ctx)
 	if l == nil {
 		return service
 	}
 	env := slices.Clone(service)
+	if slices.ContainsFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "LANG=") }) {
+		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "LC_") || strings.HasPrefix(kv, "LANGUAGE=") })
+	}
 	for _, kv := range l.Env {
 		env = append(env, string(kv))
 	}

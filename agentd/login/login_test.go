@@ -21,6 +21,15 @@ func TestPathKeepsDirectoriesOfService(t *testing.T) {
 	}
 }
 
+func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
+	for kv, want := range map[wire.Bytes]string{"LANG=fr_FR.UTF-8": "", "A=b": "POSIXde"} {
+		env := Environ(With(t.Context(), &wire.SSHLogin{Env: []wire.Bytes{kv}}), []string{"LC_ALL=POSIX", "LANGUAGE=de"})
+		if got := lookup(env, "LC_ALL") + lookup(env, "LANGUAGE"); got != want {
+			t.Errorf("with %s, the session has %q", kv, env)
+		}
+	}
+}
+
 // Rootless docker and podman tell people on hosts without logind to set XDG_RUNTIME_DIR themselves.
 func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
 	for dir, want := range map[string]bool{"/home/dana/.docker/run": true, "/run/user/1000": false} {
