@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -35,6 +36,9 @@ func escapeInstance(s string) string {
 	return b.String()
 }
 
+// architectures maps values of GOARCH to their names in systemd.unit(5).
+var architectures = map[string]string{"amd64": "x86-64", "arm64": "arm64"}
+
 // Render returns the unit file. It refuses a spec that a unit file cannot express
 // exactly.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
@@ -51,6 +55,12 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		line("After=network.target")
 	}
 	line("ConditionPathExists=!%s", specifiers(s.Latch))
+	// Every host that shares the home starts this unit. A host of another architecture cannot run the agent,
+	// which would tell it to stop, and would try again for ever. One of the two conditions must be true.
+	if arch := architectures[f.Arch]; arch != "" && s.Scope == sdk.ScopeUser {
+		line("ConditionArchitecture=|%s", arch)
+		line("ConditionPathExists=|!%s", specifiers(path.Join(path.Dir(s.Latch), place.SharedFile)))
+	}
 	line("StartLimitIntervalSec=0")
 	line("")
 	line("[Service]")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -134,6 +135,31 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 	for _, line := range []string{"User=dana", "RuntimeDirectory=fleet-agent/dana", "RuntimeDirectoryMode=0700", "RuntimeDirectoryPreserve=yes", "WantedBy=multi-user.target"} {
 		if !strings.Contains(string(r.Files[0].Content), "\n"+line+"\n") {
 			t.Errorf("no line %q", line)
+		}
+	}
+}
+
+// TestSharedHomeStartsOnlyAgentsOfItsArchitecture lets systemd judge the conditions of the unit.
+func TestSharedHomeStartsOnlyAgentsOfItsArchitecture(t *testing.T) {
+	if exec.Command("systemd-analyze", "condition", "ConditionPathExists=/").Run() != nil {
+		t.Skip("systemd-analyze cannot test conditions here")
+	}
+	s, dir := example(), t.TempDir()
+	s.Scope, s.Latch = sdk.ScopeUser, dir+"/latch"
+	for _, shared := range []bool{false, true} {
+		for arch := range architectures {
+			r, err := Manager{}.Render(t.Context(), sdk.Facts{Home: "/home/dana", Arch: arch}, s)
+			if err != nil {
+				t.Fatal(err)
+			}
+			conditions := slices.DeleteFunc(strings.Split(string(r.Files[0].Content), "\n"), func(l string) bool { return !strings.HasPrefix(l, "Condition") })
+			out, err := exec.Command("systemd-analyze", append([]string{"condition"}, conditions...)...).CombinedOutput()
+			if (err == nil) != (!shared || arch == runtime.GOARCH) {
+				t.Errorf("%s, shared %v: %s", arch, shared, out)
+			}
+		}
+		if err := os.WriteFile(dir+"/shared", nil, 0o600); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
