@@ -229,6 +229,10 @@ func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
 	// The disk is still full, so the next install fails before it uploads anything.
 	w.fails(9, "MiB free", w.installArgs(h, "dana", "box")...)
 	free()
+	// An intact archive that cannot be unpacked is not reported as altered.
+	w.sh(h, "root", `printf '#!/bin/sh\necho "tar: agentd: Input/output error" >&2; exit 2\n' >/usr/local/bin/tar; chmod 755 /usr/local/bin/tar`)
+	w.fails(1, "intact archive: tar: agentd: Input/output error", w.installArgs(h, "dana", "box")...)
+	w.sh(h, "root", "rm /usr/local/bin/tar")
 	w.reinstall(h, "dana")
 	if n := len(w.machines()); n != 1 {
 		t.Errorf("the plane has %d machines, want 1", n)

@@ -173,8 +173,10 @@ trap 'rm -rf "$u" "$a"' EXIT
 mkdir "$u" && chmod 700 "$u" || exit 1
 cd "$u" || exit 1
 e=$({ LC_ALL=C gzip -dc < "$a" | LC_ALL=C tar -xf -; } 2>&1) || case $e in
-*"o space left"* | *uota*) echo "$d: no space left on device" >&2; exit 1 ;;
-*) echo "cannot unpack the archive: it is damaged" >&2; exit 93 ;;
+*"o space left"*) echo "$d: no space left on device" >&2; exit 1 ;;
+*uota*) echo "$d: the disk quota is used up" >&2; exit 1 ;;
+*) if (cd "$d" && echo "$w  ${a##*/}" | check_sums); then printf 'tar failed on an intact archive: %.300s\n' "$(printf %s "$e" | tr '\n' ' ')" >&2; exit 1; fi
+  echo "cannot unpack the archive: it is damaged" >&2; exit 93 ;;
 esac
 check_links "$@" || { echo "a link in the archive differs from the signed one" >&2; exit 93; }
 check_sums || { echo "a file in the archive differs from the signed one" >&2; exit 93; }
