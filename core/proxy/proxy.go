@@ -90,6 +90,7 @@ func (s Setting) UsedFor(target string) bool {
 	if err != nil {
 		return false
 	}
-	via, _ := (&httpproxy.Config{HTTPSProxy: s.Address(), NoProxy: s.NoProxy}).ProxyFunc()(u)
+	direct := strings.Join(strings.Fields(s.NoProxy), ",") // curl also accepts spaces between the entries
+	via, _ := (&httpproxy.Config{HTTPSProxy: s.Address(), NoProxy: direct}).ProxyFunc()(u)
 	return via != nil
 }

@@ -78,3 +78,11 @@ func FuzzPassword(f *testing.F) {
 		}
 	})
 }
+
+func TestNoProxyMayHaveSpacesBetweenEntries(t *testing.T) {
+	for list, used := range map[string]bool{"a.example plane.example": false, "a.example,\tplane.example ": false, "a.example b.example": true} {
+		if got := (Setting{URL: secret.Of("proxy:3128"), NoProxy: list}).UsedFor("https://plane.example:8443"); got != used {
+			t.Errorf("with NO_PROXY=%q, the proxy is used: %v", list, got)
+		}
+	}
+}
