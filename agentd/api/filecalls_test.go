@@ -111,7 +111,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 			t.Errorf("while all requests are new: status %d", got)
 		}
 		time.Sleep(slowAfter)
-		for range maxFileCalls - 1 { // each of these requests replaces a slow one
+		for range maxFileCalls - 1 { // the server ends a slow request to make room for each of these
 			c, r := ask("GET", "large", "")
 			defer c.Close()
 			if got := status(r); got != http.StatusOK {

@@ -115,7 +115,7 @@ func newID() string {
 	return hex.EncodeToString(b)
 }
 
-// download copies a file or directory of the machine to a new name on this side.
+// download copies a file or directory from the machine to the new local path `here`.
 func download(ctx context.Context, c *agentclient.Client, path, here string, recursive bool) error {
 	dst, err := tree.OpenDestination(tree.Local{}, here, "x", "")
 	if err != nil {

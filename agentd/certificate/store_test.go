@@ -295,8 +295,9 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
 	h, _ := s.Stage(now)
-	// The first answer contains a later expiry time than its certificate. The certificate in the
-	// second answer is valid for longer than maxLife.
+	// Two answers claim too long a lifetime. The first one states a later expiry time than its certificate has, so
+	// the certificate's time applies. The second one has a certificate that is valid for longer than maxLife, so
+	// maxLife applies.
 	long := a.answer(t, h, now, 8*time.Hour)
 	long.ExpiresAt = now.Add(century)
 	for life, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, maxLife: a.answer(t, h, now, century)} {

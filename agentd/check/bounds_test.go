@@ -54,7 +54,8 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 }
 
 func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
-	// A machine that has seen an answer without a test floor is not in a lab.
+	// The first answers have no test floor. The machine therefore knows that it is not in a lab, and ignores the test
+	// floor of later answers.
 	within(t, ok(30), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		p.set(paced(0.001, 0.001, 0.001))

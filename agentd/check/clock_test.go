@@ -177,7 +177,8 @@ func TestClockStepDoesNotChangeAgeOfLastCheck(t *testing.T) {
 	}
 }
 
-// Each call of Skewed makes agentd run the probes, which takes much more work than a check.
+// The loop must limit its calls of Skewed, because each call makes agentd run the probes, which takes much more work
+// than a check.
 func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0

@@ -48,7 +48,7 @@ type row struct {
 	dialed        []string      // the URLs at which the machine presented a certificate
 	interval      float64       // seconds between two checks
 	claims        int64         // the generation that the plane names in its answers to checks; 0: the real one
-	lie           time.Duration // the error of the plane's clock, which is added to all times in its answers
+	lie           time.Duration // offset of the plane's clock; it is added to all times in the plane's answers
 	hostile       *hostile      // if set, it answers in place of the plane
 
 	checks, refused, missed int // number of accepted, refused and unanswered checks
@@ -388,7 +388,7 @@ func TestLostAnswerKeepsIdentity(t *testing.T) { // R20, R27
 					t.Fatalf("%q: the credential did not change", kind)
 				}
 			}
-			if i%2 == 0 { // the process exits before it has stored the result
+			if i%2 == 0 { // in every other round, agentd restarts before it learns that the credential changed
 				restart()
 			}
 			r.look(func() { r.widest, r.last = 0, time.Now() })

@@ -157,8 +157,8 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	}
 }
 
-// When a rotation is aborted, the new version is removed after the old one was
-// accepted again.
+// When a rotation is aborted, the machine removes the new gate token, but only after the plane has accepted the old
+// token again.
 func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 	s, _, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}

@@ -204,7 +204,7 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 	}
 }
 
-// The plane's request to rotate is answered only by a secret that was made after the request.
+// Only a secret that was created after the plane's request to rotate fulfills that request.
 func TestEarlierSecretDoesNotAnswerRequest(t *testing.T) { // R16
 	d, s, p := rotatedOnce(t)
 	first, second := time.Unix(1, 0), time.Unix(2, 0)

@@ -121,8 +121,9 @@ func works(context.Context, Plane, *wire.Material) error { return nil }
 
 func wants(kind string, version int64) map[string]int64 { return map[string]int64{kind: version} }
 
-// After the plane has changed its root and then its URL, an install gives a machine both roots. The
-// statement about the new root names only the old URL.
+// The plane has changed its root and then its URL, and an install gives a new machine the new URL and both roots. The
+// statement about the new root names only the old URL. The machine must accept it nevertheless and drop the retired
+// root. It must refuse such a statement if it adds a root.
 func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)
@@ -156,7 +157,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	if moved, err := s.AdvancePlane(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
 		t.Fatal(moved, err)
 	}
-	// A later version with the same URL needs no trial.
+	// If a later version names the URL that is already in use, the machine accepts it without testing the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeB, placeB))
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
 		t.Fatal(moved, err)
@@ -349,8 +350,8 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 	places := []string{placeA, placeB, placeC}
 	rapid.Check(t, func(r *rapid.T) {
 		s, d := movable(t, dana)
-		// answered contains the installed configuration and those that worked when
-		// they were tried.
+		// answered contains the installed configuration, and each configuration that worked when the machine tested
+		// it.
 		answered := map[[2]string]bool{}
 		p, _ := s.Plane()
 		answered[[2]string{p.URL, p.RootsPEM}] = true
@@ -436,9 +437,8 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				}
 				m := signed(t, by, namespace, st)
 				if by == dana && namespace == wire.NamespaceMaterial {
-					// The machine must not try a statement for another plane. It can accept such a
-					// statement only if it already uses the statement's value, because that needs
-					// no trial.
+					// The machine must not test the URL or roots of a statement for another plane. It can accept such
+					// a statement only if it already uses that URL or those roots, because then no test is needed.
 					rightful[m.Value] = len(st.Planes) > 1
 					said[kind][version] = st.Value()
 				}

@@ -119,7 +119,8 @@ type loggedIn struct {
 
 func (l loggedIn) Token(context.Context, bool) (secret.Text, error) { return l.token, nil }
 
-// BenchmarkLogin measures the reading of a login, and sessions with and without its environment.
+// BenchmarkLogin measures how long `agentd login` takes to read the login environment, and how long a session takes
+// with and without that environment.
 func BenchmarkLogin(b *testing.B) {
 	m, _ := benchMachine(b)
 	plain, login := m.client(), agentclient.New(loggedIn{m, secret.Of(strings.TrimSpace(m.must("", "login")))})

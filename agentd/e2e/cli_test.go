@@ -136,7 +136,7 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 		done := make(chan struct{})
 		go func() {
 			if _, err := io.ReadFull(read, make([]byte, 1)); err == nil {
-				for _, sig := range []os.Signal{os.Interrupt, syscall.SIGTERM} { // the same signal twice at once would count as one
+				for _, sig := range []os.Signal{os.Interrupt, syscall.SIGTERM} { // two different signals, because an immediate repeat of one signal would count only once
 					select {
 					case c <- sig:
 					case <-done:

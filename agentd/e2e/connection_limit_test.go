@@ -52,7 +52,7 @@ func TestTooManyConnectionsAreRefusedWithError(t *testing.T) { // R31
 	if got := status("fa_nobody"); got != http.StatusUnauthorized {
 		t.Errorf("without a token, status %d", got)
 	}
-	for range 100 { // more requests than extra slots, so each request must release its slot
+	for range 100 { // more requests than the listener's 64 extra slots, to show that each request releases its slot
 		if got := status(tok); got != http.StatusServiceUnavailable {
 			t.Fatalf("the 1025th connection: status %d", got)
 		}

@@ -204,8 +204,8 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	l := serveReversed(t, "tcp4", "127.0.0.1:0")
-	// The local port of this connection is a port on which nothing listens. While the connection is
-	// open, no program can start to listen on it.
+	// The test needs a port on which nothing listens, and uses the local port of this connection. No program can
+	// start to listen on that port while the connection is open.
 	outgoing, err := net.Dial("tcp4", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

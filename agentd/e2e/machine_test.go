@@ -286,6 +286,7 @@ func installed(t testing.TB) (*machine, *fakeplane.Plane, wire.Credential) {
 
 func isCheck(s fakeplane.Seen) bool { return s.Path == wire.PathCheck && s.Status == 200 }
 
-// isRotated reports whether s is a check after the first rotation. If agentd restarts during that
-// rotation, the plane can refuse its new secret, and the next check follows only after 30 seconds.
+// isRotated reports whether s is a check after the first rotation. Tests wait for such a check before they restart
+// agentd. After a restart during that rotation, the plane can refuse the new secret, and the next check follows only
+// after 30 seconds.
 func isRotated(s fakeplane.Seen) bool { return isCheck(s) && s.Generation == 2 }

@@ -22,7 +22,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// orderPlane hands out orders in the sequence of the queue, whatever the machine reports about them.
+// orderPlane hands out the orders of its queue one after the other, regardless of what the machine reports about
+// them.
 type orderPlane struct {
 	*fakeplane.Plane
 	queue   []wire.OrderOffer

@@ -34,8 +34,8 @@ func nextChecks(t testing.TB, p *fakeplane.Plane, n int) (checks []seen) {
 	return checks
 }
 
-// The first upload fails, and agentd is killed during the second one. This plane never clears the
-// request.
+// The first upload of the log fails, and agentd is killed during the second one. After the third one succeeds, agentd
+// must not upload the log again, although this plane never clears the request.
 func TestLogIsUploadedOnce(t *testing.T) { // R16
 	m, p, _ := installed(t)
 	var attempts atomic.Int32
@@ -151,9 +151,9 @@ func BenchmarkChecksWithSlowDisk(b *testing.B) {
 	}
 }
 
-// BenchmarkIdleCheckBodies counts the checks whose body equals the one before. The agent measures
-// this computer again before each check, as it does with the default interval. FLEET_BENCH_INTERVAL
-// sets the time between two measurements.
+// BenchmarkIdleCheckBodies counts the checks whose body equals that of the previous check. The benchmark makes the
+// agent measure the host's capacity before each check, as the agent does by itself with the default interval.
+// FLEET_BENCH_INTERVAL sets the time between two measurements.
 func BenchmarkIdleCheckBodies(b *testing.B) {
 	m, p := benchMachine(b)
 	interval, _ := time.ParseDuration(os.Getenv("FLEET_BENCH_INTERVAL"))

@@ -31,7 +31,7 @@ func (m *machine) sessionHosts() (pids []int) {
 	return pids
 }
 
-// A client repeats a request if its response was lost.
+// A client repeats a request if the response was lost. The command must still run only once.
 func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()

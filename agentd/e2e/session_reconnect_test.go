@@ -137,7 +137,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 			}
 			break
 		}
-		// Attach does not retry if its first connection fails.
+		// Attach does not retry if its first connection fails, so this loop calls it again until the deadline.
 		if ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("at %d of %d: %v (seed %d)", got.at, size, err, seed)
 		}

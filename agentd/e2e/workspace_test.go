@@ -96,8 +96,8 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 	}
 }
 
-// The sessions are deleted even while a client still reads their output. A new workspace of the
-// same name must not inherit them.
+// Removing a workspace deletes its sessions, even while a client still reads their output. Otherwise, a new workspace
+// of the same name would inherit them.
 func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	m, _, _ := installed(t)
 	m.start()

@@ -198,7 +198,7 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 		if err := b.intact(filepath.Join(data, "versions", b.ID)); err != nil {
 			t.Fatal(err)
 		}
-		// An altered file is repaired by the second run.
+		// Alter a file, which the next round of the loop must repair.
 		if err := os.WriteFile(filepath.Join(data, "versions", b.ID, artifact.Shim), []byte("x"), 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -358,8 +358,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	}
 }
 
-// readOnlyTree deletes nothing. If Remove fails to refuse the home directory, the test therefore
-// does no harm.
+// readOnlyTree deletes nothing, so that the test does no harm if Remove wrongly accepts the home directory.
 type readOnlyTree struct{ Everything }
 
 func (readOnlyTree) Remove(string) error    { return errors.New("removed") }
@@ -465,7 +464,7 @@ func TestFilesStayInsideRoot(t *testing.T) { // R33
 	checkEntries(t, outside, "secret")
 }
 
-// A FIFO can replace the directory while Confine opens it.
+// Another process can replace the directory with a FIFO while Confine opens it. Confine must not block then.
 func TestConfineDoesNotBlockOnFIFO(t *testing.T) { // R33
 	dir := t.TempDir()
 	if err := errors.Join(os.Mkdir(dir+"/real", 0o700), syscall.Mkfifo(dir+"/fifo", 0o600)); err != nil {
@@ -552,7 +551,8 @@ func TestAllSpellingsOfPathShareOneLock(t *testing.T) {
 	}
 }
 
-// The check for the home directory must resolve a symlink before "..", as the system does.
+// When Remove checks whether a path is the home directory, it must resolve a symlink before it applies a following
+// "..", as the kernel does.
 func TestRemoveThroughSymlinkKeepsHome(t *testing.T) {
 	f, dir := newFiles(t)
 	if err := os.Mkdir(dir+"/x", 0o700); err != nil {

@@ -49,7 +49,8 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 			t.Errorf("after %v: %v", after, err)
 		}
 	}
-	// The clock is two years ahead when the journal forgets orders, and correct afterwards.
+	// Simulate a clock that is two years ahead during Forget and correct afterwards. The journal then forgets orders
+	// that have not expired, and must still refuse to start them.
 	j.Forget(w.now.Add(2 * 365 * day))
 	if got := code(j.Check(&again, w.now)); got != wire.OrderJournalLost {
 		t.Errorf("a forgotten order can start: %q", got)

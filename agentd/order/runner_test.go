@@ -63,8 +63,8 @@ func (p *recorder) ReportOrder(_ context.Context, id string, r wire.OrderReport)
 	return &wire.OrderLease{LeaseS: 300}, p.note("%s %s", id, r.State)
 }
 
-// running starts a Runner. The caller must be in a synctest bubble. hands(ID…) gives the plane new orders
-// with these IDs, which it hands out.
+// running starts a Runner. The caller must be in a synctest bubble. The returned function hands(ID…) adds new orders
+// with these IDs to the plane's queue.
 func running(t *testing.T) (w *world, p *recorder, hands func(ids ...string)) {
 	w, p = newWorld(t, 0), &recorder{}
 	w.rng = nil // nothing fails by chance
@@ -114,8 +114,8 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 	})
 }
 
-// The runner holds both locks while it writes to the journal, which can take long. Checked and Pause must
-// not wait for them.
+// The runner holds Runner.mu and Journal.mu while it writes to the journal, which can take a long time. Checked and
+// Pause must not wait for these locks.
 func TestCheckDoesNotWaitForJournal(t *testing.T) { // R17
 	w := newWorld(t, 0)
 	w.boot()
@@ -194,7 +194,8 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	for _, id := range []string{"a", "b", "c"} {
 		p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
 	}
-	// The start of an order fails when the next start begins, or during a report.
+	// Every start of an order fails. To control when it fails, the test delays each start until the next start begins
+	// or the runner sends a report.
 	pending := func() {}
 	w.r.spawn = func(start func()) { pending(); pending = sync.OnceFunc(start) }
 	w.r.Sessions = noWorkspace{w}

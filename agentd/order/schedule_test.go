@@ -264,8 +264,8 @@ func (p *hostilePlane) collect() {
 	p.sealed = append(p.sealed, wire.OrderOffer{ID: o.ID, Sealed: sealed})
 }
 
-// The hostile plane can also confirm a wrong clock of the machine, so that the machine claims orders
-// nevertheless. world.Start fails the test if an order starts that must not start.
+// The hostile plane can also confirm a wrong clock of the machine, so that the machine claims orders although its
+// clock is wrong. world.Start fails the test if an order starts that must not start.
 func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))

@@ -59,7 +59,8 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 	}
 	t.Cleanup(c.Close)
 
-	// start returns when a check has reached the server. finish lets the server answer.
+	// start sends a check and returns when the check has reached the server. The returned function finish lets the
+	// server answer.
 	start := func(want int64) (finish func()) {
 		var answer *wire.CheckAnswer
 		done := make(chan error, 1)

@@ -51,7 +51,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	leave[0]() // the end of the lost connection must not remove the new socket
+	leave[0]() // the first client leaves; this must not remove the socket of the second one
 	refused(dir+"/s", "already in use")
 	leave[1]()
 	if _, err := os.Lstat(dir + "/s"); err == nil {

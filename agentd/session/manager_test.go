@@ -78,7 +78,7 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	}
 }
 
-// The start continues when its client disconnects, and does not count as failed.
+// The start of a session continues if its client disconnects, and does not count as a failed start.
 func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 	m := newManager(t, `echo >"${0%/*}/starting"; read -r x <"${0%/*}/continue"; printf + >&3`)
 	pipe := func(name string) *os.File {

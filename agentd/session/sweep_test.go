@@ -53,7 +53,7 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 	}
 }
 
-// A client of a session that has just ended can still reconnect.
+// The sweep keeps a session that has just ended, because its client can still reconnect.
 func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 	now := time.Now()
 	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}

@@ -8,7 +8,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// If the record of a session cannot be read, the session can belong to any workspace.
+// If the record of a session cannot be read, the session could belong to any workspace. RunningIn must therefore
+// return an error instead of a count.
 func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
 	id := wire.NewSessionID()

@@ -54,7 +54,7 @@ func output(data string) (framed []byte) {
 	return framed
 }
 
-// The delay must not depend on the number of clients.
+// Clients that read nothing delay the command only briefly, no matter how many of them there are.
 func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

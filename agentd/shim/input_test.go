@@ -33,7 +33,7 @@ func newTestConn() *conn {
 	return &conn{nc: near, wake: make(chan struct{}, 1)}
 }
 
-// A client that reconnects sends the end of its input again.
+// A client that reconnects sends the end of its input again. The command must get it only once.
 func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 	w := &recordingWriter{wrote: make(chan struct{})}
 	in := newInput(w, true)
@@ -59,7 +59,8 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 		}
 		in.release(wr, c)
 	}
-	// The command gets the input of another writer after all earlier input.
+	// Send "." from a second writer. The command gets it after all earlier input, so its arrival shows that the
+	// earlier input is complete.
 	c := newTestConn()
 	wr, _, err := in.claim("two", c)
 	if err == nil {
@@ -112,13 +113,14 @@ func TestOldWritersAreForgottenForNewOnes(t *testing.T) {
 		}
 		in.release(w, c)
 	}
-	// Writers that have just disconnected can reconnect and send their input again.
+	// Writers that have just disconnected can still reconnect and send their input again. None of them may be
+	// forgotten to make room for a new writer.
 	if _, _, err := in.claim("new", newTestConn()); err == nil {
 		t.Fatal("a writer that may reconnect was forgotten")
 	}
 	in.writers[name(7)].disconnectedAt = time.Now().Add(-forgetAfter)
 	in.writers[name(9)].disconnectedAt = time.Now().Add(-forgetAfter)
-	in.writers[name(9)].received = 1 // the command has not read all of its input
+	in.writers[name(9)].received = 1 // the command has not read all input of this writer, so the writer must be kept
 	if _, _, err := in.claim("new", newTestConn()); err != nil {
 		t.Fatal(err)
 	}

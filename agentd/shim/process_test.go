@@ -229,7 +229,7 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 	h.waitUntilIdle()
 }
 
-// An uninstall removes the directory and leaves commands running.
+// An uninstall removes the session's directory but leaves its command running. The session must still end normally.
 func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.Stdin, c.Limit = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
 	c := h.attached(frame.AttachRequest{Writer: "w"})
@@ -256,7 +256,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h.waitUntilIdle()
 }
 
-// The exit record says how much output the command wrote, but the spool is empty.
+// The test simulates a full disk: the exit record says how much output the command wrote, but the spool is empty.
 func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(dir+"/"+shim.SpoolDir, 0o700); err != nil {
@@ -315,8 +315,8 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 	}
 }
 
-// The session host does not notice that the old connection is dead. If that connection were kept,
-// it would block the command until a timeout.
+// The session host cannot detect that the client's old connection is dead. It must close that connection when the
+// same client reconnects, or the connection would block the command until a timeout.
 func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	const total = 4_000_000
 	h := startSession(t, func(c *shim.Config) { c.Limit = 1 << 20 }, "head", "-c", strconv.Itoa(total), "/dev/zero")

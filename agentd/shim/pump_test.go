@@ -78,8 +78,8 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	wrote := 0
 	write := func(n int) {
 		for {
-			w.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the pipe can be smaller than pipeSize
-			// On a busy computer, the deadline can pass before the write begins.
+			w.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the write can block, because the pipe can be smaller than pipeSize
+			// On a busy computer, the deadline can pass before the write begins. In that case, try again.
 			if took, err := w.Write(make([]byte, n)); took > 0 || !os.IsTimeout(err) {
 				wrote += took
 				return

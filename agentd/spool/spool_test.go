@@ -208,8 +208,8 @@ func TestReadersRunConcurrentlyWithWriter(t *testing.T) { // R34
 	wg.Wait()
 }
 
-// A client gets all records of one call of Record in one write, so no record of another stream must be
-// stored between them.
+// A client gets all records of one Record call in one write. The spool must therefore not store a record of another
+// stream between them.
 func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 	s := create(t, 0, true)
 	const together = 3
@@ -439,7 +439,8 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// The client acknowledges 32 KiB at a time, and each byte is a record of its own.
+// The client acknowledges output only in steps of 32 KiB. The smallest spool must hold one such step, even if each
+// byte is a record of its own.
 func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 	s := create(t, 0, false)
 	const together, total = 32 << 10, 4 * (32 << 10)

@@ -111,7 +111,7 @@ func TestExchangedNamesBothRemain(t *testing.T) { // R35
 	f.want("created held/", "renamed a b", "renamed b a", "created b", "overflow changed", "ready")
 }
 
-// Names can contain any bytes.
+// The test uses a file name with unusual bytes, because names can contain any bytes.
 func TestEachKindOfChangeIsReported(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.Mkdir(dir+"/d", 0o700))

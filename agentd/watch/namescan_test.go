@@ -58,7 +58,8 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 	}
 }
 
-// Opening a path by name could lead out of the workspace.
+// The name scan refuses a watch that is limited to a workspace, because it opens paths by name, and such a path could
+// lead out of the workspace.
 func TestNameScanRefusesWorkspaceScope(t *testing.T) { // R33
 	dir := t.TempDir()
 	var refused *wire.Refusal

@@ -89,7 +89,7 @@ func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
 	}
 }
 
-// The second path of the directory is reported as unwatched.
+// A bind mount makes a directory appear at two paths. The watch reports the second path as unwatched.
 func TestBindMountIsWatchedAtOnePath(t *testing.T) { // R35
 	if !runInside(t, namespaces()) {
 		return

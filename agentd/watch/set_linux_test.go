@@ -24,7 +24,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 	f := startWatch(t, s, Target{Path: dir, Initial: true})
 	w := f.r.watch
 	const more = maxUnsent/lineCost + maxQueue/noticeCost + 1<<15 // more changes than fit into all queues
-	for range more / 2 {                                          // two names, because the kernel merges repeated changes
+	for range more / 2 {                                          // alternate between two files, because the kernel merges repeated changes of one file
 		must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
 	}
 	w.events.mu.Lock()
@@ -69,7 +69,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	f := startWatch(t, s, Target{Path: dir})
 	must(t, os.Mkdir(dir+"/a", 0o700), os.Mkdir(dir+"/b", 0o700), os.Mkdir(dir+"/c", 0o700))
 	token := f.next().Token
-	f.want("created b/") // the client keeps the earlier token, so it must get this event again
+	f.want("created b/") // the client resumes from the token before this event, so it must get the event again
 	f.r.Close()
 	must(t, os.Mkdir(dir+"/d", 0o700))
 	again := func(target Target, from string) *follower {
@@ -158,7 +158,7 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	reader, _ := e.attach(0)
 	e.append(t.Context(), wire.WatchEvent{Event: wire.WatchModified, Path: "a"})
 	e.take(t.Context(), reader, nil, 1<<20)
-	say(wire.WatchModified, "a") // the queue does not merge this event, because the last one was already read
+	say(wire.WatchModified, "a") // not merged with the equal event before it, because a reader has already taken that event
 	if len(e.lines) != 7 {
 		t.Errorf("%q", e.lines)
 	}

@@ -130,8 +130,8 @@ func TestCreateAndEnterKeepChangesInCheckout(t *testing.T) {
 	}
 }
 
-// Git hosting sites show URLs that contain the user name of the person who clones. Such URLs can be
-// in the records of older agents and in people's checkouts.
+// Git hosting sites show URLs that contain the user name of the person who clones. Such URLs can be in the records of
+// older agents and in people's checkouts, so the comparison of two URLs ignores the user name.
 func TestUserNameInURLIsIgnored(t *testing.T) {
 	w := newTestManager(t)
 	path := w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}}).Path
@@ -318,7 +318,7 @@ func TestUnreadableWorkspaceRecordPreventsCreation(t *testing.T) {
 	}
 }
 
-// A session can replace files that fleet or git reads.
+// A session can replace a file that fleet or git reads with a FIFO. Reading that file must not block forever.
 func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	w := newTestManager(t)
 	path := w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Branch: "other", Dir: "repo-other"}}}).Path

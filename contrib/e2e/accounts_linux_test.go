@@ -41,7 +41,8 @@ install -d -o root -m 755 /home/kim/.config`)
 		return slices.Concat([]string{command, "--fingerprint", fingerprint}, w.dest(h, kim), more)
 	}
 
-	// Every key of the host confirms it, with and without a pin, and also as a jump host.
+	// The fingerprint of any of the host's keys confirms the host. This holds with and without an existing pin, and
+	// also for a jump host.
 	key, _, _, _, err := gossh.ParseAuthorizedKey([]byte(h.HostKeys()[1]))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +80,7 @@ install -d -o root -m 755 /home/kim/.config`)
 	}
 	w.must("fleet", "uninstall", "kim")
 
-	// Lingering does not save an agent in a login session from KillUserProcesses.
+	// With KillUserProcesses, logind kills an agent that runs in a login session, even if the account lingers.
 	w.sh(h, "root", `mkdir -p /etc/systemd/logind.conf.d
 printf '[Login]\nKillUserProcesses = yes\n' >/etc/systemd/logind.conf.d/strict.conf
 systemctl restart systemd-logind`)
@@ -110,7 +111,8 @@ echo DefaultLimitNOFILE=1024:4096 >>/etc/systemd/system.conf; systemctl daemon-r
 	w.must("fleet", "uninstall", "system")
 	w.nothing(h, "root", "find /etc/systemd -name 'fleet-agent*'")
 
-	// fleet runs as in a container: without a passwd line, and with a key of root for its group.
+	// Run fleet as in a container: its user ID has no line in /etc/passwd, and its SSH key belongs to root and is
+	// readable through the group.
 	w.sys("sh", "-ec", `cd "$1"; chmod 711 .; mkdir -m 755 pod; cp -R "$2" pod/bin; install -m 440 "$3" pod/key; install -d -o 1000680000 pod/home`, "sh", w.dir, w.bin, w.lab.KeyPath())
 	pod := filepath.Join(w.dir, "pod")
 	cmd := exec.CommandContext(t.Context(), pod+"/bin/fleet", "plugin", "test", "probe-host", "--host", "dana@"+h.Addr(), "-i", pod+"/key", "--fingerprint", ecdsa)
@@ -120,7 +122,7 @@ echo DefaultLimitNOFILE=1024:4096 >>/etc/systemd/system.conf; systemctl daemon-r
 		t.Errorf("without a passwd line: %v: %s", err, out)
 	}
 
-	// The right fingerprint of another key does not excuse a change of the pinned key (R2).
+	// A changed pinned key stops the install, even if --fingerprint matches another key of the host (R2).
 	w.sh(h, "root", `cd /etc/ssh && rm ssh_host_ecdsa_key* && ssh-keygen -q -t ecdsa -N '' -f ssh_host_ecdsa_key`)
 	w.fails(6, "host key changed", w.installArgs(h, kim, "system")...)
 }

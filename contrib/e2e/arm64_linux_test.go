@@ -30,7 +30,8 @@ func TestArm64UnderEmulation(t *testing.T) {
 	}
 	first, second := build("9.0.0", "./agentd", "./agentd-shim", "./fleet-plugins"), build("9.0.1", "./agentd")
 
-	// The kernel has one table of emulators for all hosts, so the entry has its own name and is removed.
+	// All hosts share the kernel's table of emulators (binfmt_misc). The test therefore gives its entry a unique
+	// name, and removes the entry at the end.
 	h := w.host(lab.HostSpec{})
 	entry := filepath.Base(w.dir)
 	if out := w.sh(h, "root", "mkdir /run/binfmt; mount -t binfmt_misc none /run/binfmt 2>&1 || true"); out != "" {

@@ -172,7 +172,7 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 		t.Errorf("want the lines one, two and three, got %q: %v: %s", out.String(), err, errOut.String())
 	}
 
-	// A signal is sent again too, and does not wait for a keepalive.
+	// fleet also resends a signal over a new connection, without waiting for a keepalive to detect the loss.
 	for _, how := range []string{"--no-mux", "--no-mux=false"} {
 		var out lockedBuffer
 		c := w.cmd(t.Context(), "fleet", "exec", how, "box", "--", "sh", "-c", "echo go; exec sleep 20")
@@ -188,7 +188,8 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 		}
 	}
 
-	// A new command does not wait for a keepalive, whose answer alone can take 15 seconds.
+	// A new command must detect the dead connection without waiting for a keepalive, because the wait for the
+	// keepalive's answer alone can take 15 seconds.
 	for _, line := range []string{"exec box -- mkdir once", "file ls box:", "sessions box", "cp " + w.lab.KeyPath() + ".pub box:copy",
 		"file cat box:copy", "file rm box:copy", "drain box", "start box"} {
 		w.must("fleet", "sessions", "box")

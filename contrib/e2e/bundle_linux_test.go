@@ -16,11 +16,11 @@ type console struct {
 	*world
 	h       *lab.Host
 	account string
-	data    string // a pattern for the data directory
+	data    string // a shell glob that matches the data directory
 }
 
-// types runs a command, which must end with this exit code and print these words. The variable
-// agentd names the installed program.
+// types runs a shell command, which must end with this exit code and print these words. In the command, $agentd is
+// the path of the installed agentd.
 func (c console) types(command string, exit int, words string) string {
 	c.t.Helper()
 	out := c.sh(c.h, c.account, "cd; agentd=$(echo "+c.data+"/current/agentd); { "+command+"; } 2>&1; echo exit $?")
@@ -30,8 +30,8 @@ func (c console) types(command string, exit int, words string) string {
 	return out
 }
 
-// gets writes a bundle, carries it to the host and compares its SHA-256 there. The zero signedBuild
-// stands for the artifact of this tree.
+// gets writes a bundle, copies it to the host and verifies its SHA-256 there. If b is the zero value, the bundle
+// contains the artifact built from this source tree.
 func (c console) gets(name string, b signedBuild) {
 	c.t.Helper()
 	file, sum := filepath.Join(c.dir, name), ""
@@ -75,7 +75,7 @@ func (c console) orders(name, script string, exit int, flags ...string) {
 	}
 }
 
-// runsBuild checks that the artifact is current, and that agentd runs it.
+// runsBuild checks that the symlink "current" points to the artifact b, and that agentd runs this artifact.
 func (c console) runsBuild(b signedBuild) {
 	c.t.Helper()
 	c.types("readlink "+c.data+"/current", 0, b.id)
@@ -92,7 +92,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("$agentd logs -n 1 | wc -l", 0, "1\n")
 	dana.types("chmod 0 "+dataGlob+"/signers; $agentd probe", 0, "signers_unreadable")
 	dana.types("chmod 600 "+dataGlob+"/signers; $agentd probe --json", 0, `"probed": true`)
-	dana.types("$agentd probe", 0, "readiness   ready") // the small home causes a warning
+	dana.types("$agentd probe", 0, "readiness   ready") // ready, although the small home directory causes a warning
 	dana.types("cat fleet-join.sh | $agentd update /dev/stdin", 0, "already runs")
 	dana.types(`head -n 80 fleet-join.sh | sed 's/$/\r/' >crlf.sh; sh crlf.sh`, 9, "binary mode")
 	dana.types("$agentd update enroll.out", 9, "is not a bundle")
@@ -122,7 +122,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.runsBuild(next)
 	dana.types("$agentd signers ls", 0, "colleague")
 
-	// An order survives a version that fails, and an update that works.
+	// An order that runs an update survives it, both if the new version fails and if it works.
 	dana.orders("box", `"$FLEET_AGENTD" update broken.sh`, 1)
 	dana.types("cat order.out", 0, "the former one runs again")
 	dana.runsBuild(next)
@@ -137,17 +137,19 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("rm "+dataGlob+"/latch && $agentd update next.sh", 0, "updated to 900.0.0")
 	dana.runsBuild(next)
 
-	// An older bundle changes nothing, although it does not know the key of the installed version.
+	// An older bundle keeps the installed version, even though the bundle does not know the key that signed that
+	// version.
 	dana.types("sh fleet-join.sh", 0, "the agent keeps version 900.0.0")
 	dana.runsBuild(next)
 
-	// A workspace appears after an order has started an uninstall. The agent stays, and runs orders again.
+	// If a workspace appears after an order has started an uninstall, the uninstall fails. The agent stays installed
+	// and runs orders again.
 	records := "d=$(echo " + dataGlob + ")/workspaces/.records; "
 	dana.orders("box", records+`"$FLEET_AGENTD" uninstall && mkdir -p $d && echo {} | tee $d/task.json`, 0)
 	dana.orders("box", records+"rm $d/task.json", 0)
 	dana.types("$agentd logs", 0, "the uninstall that an order started has failed: code=work_left")
 
-	// A deleted machine can ask again at once. Only an approval replaces its signers.
+	// A deleted machine can ask to join again at once. Its signers are replaced only if the request is approved.
 	signers := dana.types("$agentd signers ls", 0, "colleague")
 	w.must("fleet", "delete", "box")
 	code, done := dana.asksToJoin("--signers key.pub")
@@ -163,19 +165,19 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
 	w.nothing(h, "dana", "ls -d ~/.local/share/fleet-agent ~/.config/systemd/user/fleet* /run/user/*/fleet* /tmp/fleet-* 2>/dev/null; ps -u dana -o comm= | grep -e agentd -e fleet")
 
-	// A system service is removed at the console, and work is lost only with consent.
+	// A system service can be uninstalled at the console. If a workspace exists, this needs --accept-lost-work.
 	root := console{w, h, "root", "/var/lib/fleet-agent/root"}
 	root.joins("system", "")
 	root.types("d="+root.data+"/workspaces/.records; mkdir -p $d && echo {} >$d/task.json && $agentd uninstall", 9, "1 workspace is on the machine")
 	root.types("$agentd uninstall --accept-lost-work", 0, "fleet delete "+w.show("system").ID)
 	w.nothing(h, "root", "ls -d /var/lib/fleet-agent /etc/systemd/system/fleet* 2>/dev/null; ps -e -o comm= | grep agentd")
 
-	// A directory that a person chose can contain other files, and stays.
+	// A data directory that a person chose with --data can contain other files, so the uninstall keeps the directory.
 	own := console{w, h, "dana", "/home/dana/own"}
 	own.types("mkdir -m 700 own && echo kept >own/notes", 0, "")
 	own.joins("own", "--data own --service-manager plain")
 	own.orders("own", `"$FLEET_AGENTD" update next.sh`, 0)
-	// A full disk prevents an update, but no uninstall.
+	// A full disk prevents an update, but an uninstall still works.
 	w.sh(h, "root", "mount -o remount,size=$(($(df -k --output=used /home/dana | tail -n 1) + 1024))k /home/dana")
 	own.types("cat /dev/zero >filler; $agentd update fleet-join.sh", 1, "the disk is full")
 	own.types("cat /dev/zero >>filler; $agentd uninstall && cat own/notes", 0, "kept")

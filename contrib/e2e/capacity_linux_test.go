@@ -37,7 +37,8 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 	})
 	prints(`box .* dana +[1-9]\d* +[\d.]+( +[1-9][\d.]*[MGT]iB){2} .* dana +dana@`, "ls", "-o", "wide", "--accepting")
 
-	// The shared connection is a login, which keeps the agent running without linger.
+	// Start the mux before lingering is disabled. Its shared connection counts as a login on the host, and that login
+	// keeps the agent running.
 	w.startMux()
 	prints(`box  ready`, "probe", "box")
 	w.sh(h, "root", "loginctl disable-linger dana")
@@ -53,7 +54,7 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 	}
 	prints(`^.+\n.+\n$`, "logs", "box", "--request", "--wait", "--timeout", "1m", "-n", "2")
 
-	// A request for a long log waits for a stopped agent, and survives a crash of the plane.
+	// A request for a long log stays open while the agent is stopped, and survives a crash of the plane.
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
 	prints(`stopped \(person\)`, "ls")

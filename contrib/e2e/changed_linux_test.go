@@ -13,7 +13,8 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	h := w.host(lab.HostSpec{})
 	install, link := w.installArgs(h, "dana", "box"), append([]string{"host", "link", "box"}, w.dest(h, "dana")...)
 
-	// Only the unit knows the directory after XDG_DATA_HOME has changed.
+	// Install with XDG_DATA_HOME set, and then unset it. Now only the systemd unit names the data directory, and the
+	// next install must still find it.
 	w.sh(h, "root", "usermod -s /bin/bash dana")
 	w.sh(h, "dana", "echo 'export XDG_DATA_HOME=$HOME/data' >~/.bashrc")
 	w.must("fleet", install...)
@@ -21,21 +22,23 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.fails(0, "the link now leads to", "install", "dana@"+h.Addr()+":22", "-i", w.lab.KeyPath())
 	w.hasMachines(1)
 
-	// The link leads to nothing, but the agent runs.
+	// Without the file "installation", fleet finds no installation at the link's destination. The agent still runs,
+	// so the uninstall must refuse.
 	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv installation away")
 	w.fails(9, "nothing was removed", "uninstall", "box")
 	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv away installation && : >service.json")
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'; pgrep agentd")
 
-	// plain does not use /run/user, and later commands find its sockets.
+	// The service manager "plain" keeps its sockets in the data directory instead of /run/user. Later commands must
+	// find them there.
 	w.install(h, "dana", "box", "--service-manager", "plain")
 	w.sh(h, "dana", "ls "+dataGlob+"/run/agent.sock")
 	w.must("fleet", link...)
 	w.must("fleet", "uninstall", "box")
 
 	w.must("fleet", install...)
-	// The agent stops first, because its first rotation replaces the credential file.
+	// Stop the agent before the chmod, because its first rotation could otherwise replace the credential file.
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && chmod g+rw "+dataGlob+"/credential* && systemctl --user start fleet-agent")
 	_, remedy, _ := strings.Cut(w.fails(9, "gives other accounts access", install...).err, "install again: ")
 	w.sh(h, "dana", remedy)
@@ -80,7 +83,7 @@ func TestInstallerTellsLookalikeHostsApart(t *testing.T) { // R6, R28
 	id := strings.TrimSpace(w.sh(h1, "root", "cat /etc/machine-id"))
 	w.sh(h2, "root", "echo "+id+" >/etc/machine-id; "+restartAccount)
 	w.fails(9, "which shares this home", w.installArgs(h2, "dana", "two")...)
-	// Without systemd's file, the ID of D-Bus counts.
+	// If /etc/machine-id is empty, fleet identifies the host by the machine ID of D-Bus.
 	w.sh(h2, "root", "mkdir -p /var/lib/dbus; cp --remove-destination /etc/machine-id /var/lib/dbus/; : >/etc/machine-id")
 	w.fails(9, "which shares this home", append([]string{"uninstall"}, w.dest(h2, "dana")...)...)
 

@@ -38,7 +38,8 @@ func (w *world) startShell(name string, args ...string) *typist {
 	return s
 }
 
-// await waits for the mark, and for the prompt after it. It returns the output from the offset to the mark.
+// await waits until the screen shows the text `mark` and then a prompt. It returns the output between `offset` and
+// that text.
 func (s *typist) await(offset int, mark string) (before string) {
 	s.w.poll("the prompt", func() error {
 		var after string
@@ -89,7 +90,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	for _, name := range odd {
 		lines["file cat box:odd/"+name[:1]+"\t"] = "box:odd/" + name
 	}
-	// With generated_completions, fish does not start to read all manual pages in the background.
+	// If the directory generated_completions exists, fish does not start to read all manual pages in the background.
 	for _, dir := range []string{".config/fish/completions", ".local/share/fish/generated_completions", ".cache/fish/generated_completions", ".zsh"} {
 		if err := os.MkdirAll(w.dir+"/home/"+dir, 0o700); err != nil {
 			t.Fatal(err)
@@ -110,10 +111,10 @@ func TestCompletionInRealShells(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		s := w.startShell(shell, "-i")
 		for keys, want := range lines {
-			if strings.Contains(keys, "'") { // without a candidate, the shell would wait for the closing quote
+			if strings.Contains(keys, "'") { // close the quote, or the shell would wait for more input if the completion finds nothing
 				keys += " #'"
 			}
-			// Completion gives up after a second, which a busy computer can exceed.
+			// Retry, because completion gives up after a second, and a busy computer can take longer.
 			w.poll("the completion", func() error {
 				if got := s.lastWord(keys); got != want {
 					return fmt.Errorf("%s completes %q to %q, want %q", shell, keys, got, want)

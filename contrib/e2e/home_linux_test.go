@@ -30,7 +30,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		}
 		w.must("fleet", "exec", "-w", "work", "one", "--", "true")
 	}
-	// Old agents do not write the file host.
+	// Simulate an old agent, which does not write the file "host".
 	w.sh(h1, "dana", "rm "+dataGlob+"/host")
 	w.sh(h1, "root", newMachineID)
 	found("with a new machine ID")
@@ -43,7 +43,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	if w.install(h2, "dana", "two").Machine.ID == id {
 		t.Fatal("the second host took the installation of the first one")
 	}
-	// h2 boots while the agent of h1 is down, so no lock protects that installation.
+	// bootBoth boots h2 while the agent of h1 is down, so that no lock protects the installation of h1. Then it boots
+	// h1.
 	bootBoth := func() {
 		t.Helper()
 		w.sh(h1, "dana", "systemctl --user stop fleet-agent")
@@ -67,7 +68,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		t.Errorf("the adoption of a running agent printed %s", out)
 	}
 
-	// In a shared home, only a person can tell that a host with a new ID and name is the old one.
+	// If a host with a shared home changes both its ID and its name, it looks like another host. A person must
+	// confirm with --adopt that the installation belongs to it.
 	w.sh(h1, "root", newMachineID+"; hostname other; "+restartAccount)
 	w.nothing(h1, "dana", "systemctl --user is-active fleet-agent | grep -vx inactive")
 	w.fails(1, "belongs to another host", "start", "one")
@@ -77,7 +79,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	w.nothing(h1, "dana", "find ~ -name 'fleet-agent*'")
 }
 
-// The released fleet gives both hosts of a home one service, which then belongs to the second host.
+// If two hosts share a home, the released fleet registers only one service for both, and the second install takes it
+// over. The new fleet must give each host its own service.
 func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
 	t.Parallel()
 	lab.Need(t)

@@ -337,7 +337,8 @@ func TestInstallInSystemScope(t *testing.T) {
 	w.nothing(h, "root", "ls -d /var/lib/fleet-agent/dana /etc/systemd/system/fleet-agent* 2>/dev/null || true; pgrep agentd || true")
 }
 
-// An account has a machine in each scope. Each command works on the machine that it names.
+// One account has two machines, one in user scope and one in system scope. Each command must act only on the machine
+// that it names.
 func TestTwoInstallationsOfOneAccount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -386,7 +387,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	})
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
-	w.nothing(h, "dana", "pgrep -x agentd") // the agent answers until it exits
+	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
 	w.fails(9, "stopped by a person", "restart", "box")
 	w.sh(h, "dana", "ls "+dataGlob+"/latch && ! pgrep -x agentd")
 	w.must("fleet", "start", "box")

@@ -365,7 +365,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 
 	t.Run("uninstall deletes the record of a machine whose files are gone", func(t *testing.T) {
 		w.must("fleet", "stop", "box")
-		w.nothing(h, "dana", "pgrep -x agentd") // the agent writes files until it exits
+		w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent writes files until then
 		w.sh(h, "dana", "rm -r "+dataGlob)
 		w.must("fleet", "uninstall", "box")
 		if n := len(w.machines()); n != 0 {

@@ -81,7 +81,7 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	configure("ForwardAgent yes\n")
 	w.prints("dana", "exec", "box", "--", "sh", "-c", login)
 	w.prints("", "exec", "--forward-agent=false", "box", "--", "sh", "-c", "echo $SSH_AUTH_SOCK")
-	// The ssh-agent returns after agentd has restarted.
+	// The forwarded ssh-agent is reachable again after agentd has restarted.
 	w.prints("dana", "exec", "box", "--", "sh", "-c", `systemctl --user restart 'fleet-agent*'; until ssh-add -l >&2; do sleep 0.1; done; `+login)
 }
 

@@ -212,7 +212,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 
 	t.Run("a stopped machine does not affect the others", func(t *testing.T) {
 		w.must("fleet", "stop", "box-2")
-		w.nothing(h, "erin", "pgrep -u erin -x agentd") // the agent answers until it exits
+		w.nothing(h, "erin", "pgrep -u erin -x agentd") // wait for the exit, because the agent answers requests until then
 		r := w.fails(3, "", "exec", "--all", "--jsonl", "--", "true")
 		if m := parseMany(t, r.out); !m.results["box-1"].OK || m.results["box-2"].Exit != 255 || m.results["box-2"].Error.Code != "stopped" {
 			t.Errorf("want a success, and an error because box-2 is stopped, got %s", r)
@@ -233,8 +233,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		}
 		w.must("fleet", "host", "unlink", "box-2")
 		w.must("fleet", "rename", "box-2", "box")
-		// The second machine is now called "box". fleet must not mistake this name for the
-		// start of box-1, which is the name of a link.
+		// The second machine is now called "box" and has no link. fleet must not treat this name as an abbreviation
+		// of box-1, which has a link.
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 255 || !strings.Contains(r.err, "no SSH destination is known for box\n") {
 			t.Errorf("want exit 255, because box has no SSH destination, got %s", r)
 		}

@@ -227,8 +227,8 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		})
 	}
 	reaches()
-	// This command reads its input only after the mux was killed. Much input is therefore on its way when
-	// the mux is killed.
+	// This command reads its input only after the mux was killed, so that a lot of input is still in transit at the
+	// kill.
 	feeding := w.cmd(t.Context(), "fleet", "exec", "-i", "box", "--", "sh", "-c", "until [ -e watched/end ]; do sleep 0.05; done; cat")
 	var fed lockedBuffer
 	input := make([]byte, 3<<20)

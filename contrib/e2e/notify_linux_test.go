@@ -49,7 +49,8 @@ func receiveMail(c *textproto.Conn, to io.Writer) {
 	c.PrintfLine("221 bye")
 }
 
-// Both examples run under the hardened unit, and report a real agent.
+// Both example scripts, mail.sh and webhook.sh, run under the plane's hardened unit and report the events of a real
+// agent.
 func TestOperatorHearsOfTroubleByMailAndWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -31,7 +31,8 @@ func newStation(t *testing.T) *station {
 	if err := s.h.Put("dana", w.lab.KeyPath(), "key", 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// Indexing all manual pages takes long, and the images of containers tell dpkg to leave the pages out.
+	// Turn off the indexing of manual pages, because it is slow. Also remove dpkg's configuration, because in
+	// container images it excludes manual pages.
 	s.as("root", "rm -f /var/lib/man-db/auto-update /etc/dpkg/dpkg.cfg.d/*")
 	s.local("cp", "-R", released.Need(t, "../.."), s.h.Root()+"/root/released")
 	s.local("cp", "contrib/units/planed.service", s.h.Root()+"/root/")
@@ -54,8 +55,8 @@ func (s *station) local(name string, args ...string) {
 	}
 }
 
-// make runs a target with the programs that are already built, and returns the number of artifacts.
-// Under make test, these are the artifacts of all platforms.
+// make runs a Makefile target with the programs that are already built, and returns the number of artifacts. Under
+// `make test`, the artifacts of all platforms are used. Otherwise, only the one for this platform is used.
 func (s *station) make(args ...string) (artifacts int) {
 	s.t.Helper()
 	built, _ := filepath.Glob(bin + "/artifacts/*.json")
@@ -105,7 +106,8 @@ fleet mux start
 test "$(fleet exec box -- id -un)" = mo`, regexp.MustCompile(`sha256:\w+`).FindString(out), s.fingerprint(s.h)))
 }
 
-// beginReleased is like begin with the released programs. They have no packages, so people have copied them.
+// beginReleased is like begin, but uses the released programs. That release has no packages, so beginReleased copies
+// the programs by hand, as people did.
 func (s *station) beginReleased(prefix string) {
 	s.t.Helper()
 	s.as("root", fmt.Sprintf(`cp -R released %[1]s/lib/fleet
@@ -209,7 +211,8 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 	s.as("root", "cd /opt; rm 'my fleet/bin/foreign'; rmdir -p 'my fleet/bin'")
 	s.checkNoTrace()
 
-	// install.sh builds the last commit here, where Go has its cache, and writes only to the host's disk.
+	// install.sh runs on this computer, because Go has its build cache here. It builds the last commit, and installs
+	// only to the host's disk.
 	checkout, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,8 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 		return r.out
 	}
 
-	// A proxy of the login that does not lead to the plane does not prevent an install.
+	// If the plane is not reachable through the proxy from the login environment, the install ignores that proxy and
+	// succeeds.
 	root.types("echo https_proxy="+plain.Address+" >/etc/environment && systemctl restart user@$(id -u dana)", 0, "")
 	prints("HTTPS_PROXY of the login is ignored", "", w.installArgs(h, "dana", "box")...)
 	if w.show("box").Agent.Proxy {
@@ -50,7 +51,7 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	dana.types("stat -c %a "+dataGlob+"/proxy.json", 0, "600")
 	dana.orders("box", "true", 0)
 
-	// A setting that does not work changes nothing.
+	// A proxy setting that does not work is refused, and the previous setting stays.
 	w.fails(2, "--proxy-file", "proxy", "set", "box", "--proxy", plain.URL)
 	w.fails(2, "must be http://", "proxy", "set", "box", "--proxy", "ftp://"+ip)
 	w.fails(7, "the proxy setting is unchanged\n", "proxy", "set", "box", "--proxy", "off")

@@ -16,7 +16,7 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	root.joins("box", "")
 	root.types("stat -c %a /var/lib/fleet-agent", 0, "755")
 
-	// A new plane has the URL of the former one.
+	// Replace the plane with a new one at the same URL. The machine then needs --replace to join.
 	w.stopPlane()
 	w = w.secondPlaneAt("8443")
 	root.world = w
@@ -24,7 +24,7 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	root.types("sh fleet-join.sh", 9, "--replace")
 	root.joins("box", "--replace")
 
-	// A user ID has no line in /etc/passwd.
+	// Enroll under a user ID that has no line in /etc/passwd.
 	const nameless = "cd /home/np; setpriv --reuid 54321 --regid 0 --clear-groups env -i PATH=/usr/bin:/bin HOME=/home/np "
 	root.types("install -d -o 54321 /home/np; mv fleet-join.sh /home/np; echo '"+nameless+"sh fleet-join.sh --jsonl' >fleet-join.sh", 0, "")
 	code, done := root.asksToJoin("")
@@ -34,7 +34,7 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	}
 	root.types(nameless+".local/share/fleet-agent/*/current/agentd uninstall", 0, "fleet delete")
 
-	// Root owns ~/.config, so the account uses system scope.
+	// Root owns dana's ~/.config, so an install in user scope is refused, and dana uses system scope.
 	dana := console{w, h, "dana", dataGlob}
 	dana.gets("fleet-join.sh", signedBuild{})
 	root.types("mkdir /home/dana/.config; echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana", 0, "")
@@ -47,7 +47,8 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	root.types("rm /etc/sudoers.d/dana", 0, "")
 	w.fails(1, "sudo systemctl start fleet-agent@dana.service", "start", "system")
 
-	// The agent of a deleted directory makes way for the new agent.
+	// If the data directory of a running agent was deleted, a new install ends that agent, so that only the new one
+	// runs.
 	w.install(h, "erin", "wiped", "--service-manager", "plain")
 	w.sh(h, "erin", "rm -rf ~/.local")
 	w.install(h, "erin", "anew", "--service-manager", "plain", "--replace")

@@ -106,7 +106,7 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 	w.fails(7, "no progress", install...)
 	w.hasMachines(0)
 
-	// The next connection is cut too, but the one after it is not.
+	// The first connection of the next install is also cut, after 4 MiB. Its second connection is not cut.
 	proxy.ResetAfter(wan.Up, 4<<20)
 	proxy.SetProfile(wan.Profile{UpBytes: 1 << 20})
 	before := proxy.Forwarded(wan.Up)

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Each request of fleet and agentd reaches another replica.
+// A load balancer sends each request of fleet and agentd to the next of three replicas in turn.
 func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 	t.Parallel()
 	w := newWorld(t)
@@ -30,7 +30,7 @@ func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 	w.stopPlane()
 	w.must("planed", "gate", "new", first+"/gate")
 	w.must("planed", "migrate", "--from", first, "--postgres-dsn-file", dsn)
-	w.startPlane() // it creates replica.key
+	w.startPlane() // the first start creates replica.key, which the replicas need
 	w.stopPlane()
 	var replicas []*exec.Cmd
 	var public, mutual []string

@@ -26,7 +26,8 @@ func (w *world) shell(script, want string) {
 	}
 }
 
-// TestRollOutToManyMachines brings two accounts of one host in from a file, and works on both.
+// TestRollOutToManyMachines installs on two accounts of one host from a hosts file, and then runs commands on both
+// machines.
 func TestRollOutToManyMachines(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -40,7 +41,8 @@ func TestRollOutToManyMachines(t *testing.T) {
 	t.Run("reverse forward", func(t *testing.T) { w.as(t).checkReverseForward(h) })
 }
 
-// w.checkHostsFileAgain leaves the machines web1 and web2 with the label env=prod.
+// w.checkHostsFileAgain installs from a hosts file, edits the file and installs again. Afterwards, the machines web1
+// and web2 exist with the label env=prod.
 func (w *world) checkHostsFileAgain(h *lab.Host) {
 	file := filepath.Join(w.dir, "hosts")
 	args := []string{"install", "--hosts", file, "-i", w.lab.KeyPath()}
@@ -74,7 +76,7 @@ func (w *world) checkTrustByName(h *lab.Host) { // R2
 	w.fails(0, "the machine web1 is at dana@"+h.Addr(), "trust", "rm", "web1")
 	w.fails(6, "does not match", "trust", "nobody@"+h.Addr(), "--fingerprint", wrong)
 	w.shell("fleet trust ls", "")
-	w.must("fleet", "trust", "nobody@"+h.Addr(), "--fingerprint", right) // nobody cannot log in
+	w.must("fleet", "trust", "nobody@"+h.Addr(), "--fingerprint", right) // this works although the account "nobody" cannot log in
 	w.must("fleet", "trust", "rm", "web1")
 
 	a := w.atTerminal("trust", "web1")
@@ -86,7 +88,8 @@ func (w *world) checkTrustByName(h *lab.Host) { // R2
 	w.must("fleet", "test", "web1")
 	w.shell("fleet install "+w.show("web2").ID+" | cut -d' ' -f3", "web2\n")
 	w.shell(`for host in web1 ssh://web1 'web1 -p 2'; do fleet ssh-config $host | sed -n 's/^hostname //p'; done`, h.Addr()+"\nweb1\nweb1\n")
-	// This ssh has a host web2, and settings for all hosts.
+	// Use a wrapper for ssh whose configuration has a block for web2 and a block for all hosts. The block for web2
+	// wins over the machine of that name, and web1 still resolves to its machine.
 	w.shell(`mkdir wrapped; printf 'Host web2\n HostName 127.0.0.9\nHost *\n HostName %%h.invalid\n ControlPath /tmp/%%C\n' >wrapped/config
 printf '#!/bin/sh\nexec /usr/bin/ssh -F %s "$@"\n' "$PWD/wrapped/config" >wrapped/ssh; chmod +x wrapped/ssh
 for host in web1 web2; do PATH=$PWD/wrapped:$PATH fleet ssh-config $host | sed -n 's/^hostname //p'; done`, h.Addr()+".invalid\n127.0.0.9\n")
@@ -204,7 +207,8 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	w.nothing(h, "dana", "ls /tmp/licence.sock 2>/dev/null; ss -Hltn | grep -e :7000 -e "+doc.Listen)
 }
 
-// w.checkNewCommandsWithOldAgent needs the machine box with the released agent and the workspace work.
+// w.checkNewCommandsWithOldAgent needs a machine named "box" that runs the released agent and has a workspace named
+// "work".
 func (w *world) checkNewCommandsWithOldAgent(h *lab.Host) {
 	w.shell(`echo A >a; echo B >b; fleet cp --all -w work a b : >&2; fleet file cat -w work box:a; fleet rsh -w work box 'cat <b'
 fleet exec -i --all -- cat <a`, "A\nB\nbox: A\n")

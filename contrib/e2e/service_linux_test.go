@@ -77,7 +77,7 @@ grep -q person:dana /var/log/fleet/audit.log`)
 		t.Errorf("restarts and denials: %s", out)
 	}
 
-	// Each error names the line that the unit lacks.
+	// If the unit's sandbox blocks something, the error names the line that must be added to the unit.
 	const writable = `ReadWritePaths="/etc/planed"`
 	w.run("fleet", "rotate", "gate", "--timeout", "2s") // the rotation cannot finish
 	w.poll("the remedy for the gate token", func() error {

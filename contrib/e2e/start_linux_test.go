@@ -93,7 +93,7 @@ func TestStartPageWorks(t *testing.T) {
 		fmt.Fprintf(&script, "echo '$' %s >&2\n", quote(line))
 		switch {
 		case strings.HasPrefix(line, "planed init"):
-			line += " >init.txt; cp plane/owner.invite ." // the page says to copy it
+			line += " >init.txt; cp plane/owner.invite ." // the page tells the reader to copy the invitation
 		case strings.HasPrefix(line, "planed serve"):
 			line += " --listen " + l.PlaneAddr() + ":8443 2>plane.log & plane=$!; trap 'kill $plane; wait $plane || true' EXIT; until curl -ks https://" + startPlane + ":8443/healthz >/dev/null; do kill -0 $plane; done"
 		case strings.HasPrefix(line, "fleet login"):

@@ -99,7 +99,7 @@ func TestRepairKeepsRunningProgram(t *testing.T) { // R3
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
-	pid := strings.TrimSpace(w.sh(h, "root", "pgrep -o -x agentd")) // a child has the same name until it executes its program
+	pid := strings.TrimSpace(w.sh(h, "root", "pgrep -o -x agentd")) // -o selects the oldest, because a child is also named agentd until it calls exec
 	running := func() string { return w.sh(h, "root", "sha256sum </proc/"+pid+"/exe; stat -Lc %i /proc/"+pid+"/exe") }
 	before := running()
 	w.sh(h, "dana", "cd "+dataGlob+"/current && cp agentd x && echo more >>x && mv -f x agentd && sed -i 's/a/b/' plugins.lock")

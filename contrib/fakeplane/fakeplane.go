@@ -74,8 +74,8 @@ type Plane struct {
 // credential.
 func Start(t testing.TB) (*Plane, wire.Credential) { return StartAt(t, 0) }
 
-// StartAt is like Start, but the plane's clock is ahead of the machine's clock by the given
-// time. The plane's certificate is valid from three days before the plane's time on.
+// StartAt is like Start, but the plane's clock is ahead of the machine's clock by the given time. The validity of the
+// plane's certificate begins three days before the plane's current time.
 func StartAt(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	t.Helper()
 	p := &Plane{ahead: ahead, Machine: wire.NewMachineID(), Generation: 1, IntervalS: 1, TestFloorS: 0.1}

@@ -60,7 +60,8 @@ func Start(t testing.TB, scheme, ip string) *Proxy {
 		t.Fatal(err)
 	}
 	p.RootPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-	// Many proxies have only TLS 1.2, which the plane's clients refuse for the plane.
+	// Offer only TLS 1.2, as many proxies do. Clients must accept that version from a proxy, although they refuse it
+	// from the plane.
 	s.TLS = &tls.Config{MaxVersion: tls.VersionTLS12, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 	s.StartTLS()
 	return p

@@ -31,8 +31,8 @@ func Listen(t testing.TB, path string) net.Listener {
 	}
 	listening := make(chan error, 1)
 	go func() {
-		// The kernel records the account of the thread that calls listen. The thread stays locked,
-		// so it ends with this goroutine.
+		// The kernel records the account of the thread that calls listen, so this thread changes its account first.
+		// The thread is never unlocked, so Go discards it when this goroutine ends.
 		runtime.LockOSThread()
 		const keep = ^uintptr(0)
 		if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, keep, UID, keep); e != 0 {

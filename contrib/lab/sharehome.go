@@ -42,7 +42,7 @@ func copyMount(dir string, from, to int) (err error) {
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return err
 	}
-	defer unix.Setns(spaces[2], unix.CLONE_NEWNS) // Go cannot discard the main thread
+	defer unix.Setns(spaces[2], unix.CLONE_NEWNS) // return to the original namespace, because Go cannot discard this thread if it is the main thread
 	if err := unix.Setns(spaces[0], unix.CLONE_NEWNS); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func TestBuildsAreReproducible(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "one")
 	copyPackages(t, "../..", first, "./cmd/agentd-shim")
 	second := filepath.Join(t.TempDir(), "another", "place")
-	copyPackages(t, first, second, "./cmd/agentd-shim") // copy the first copy, because somebody could have edited the original in the meantime
+	copyPackages(t, first, second, "./cmd/agentd-shim") // copy from `first`, because somebody could have edited the checkout in the meantime
 	var built [2][]byte
 	var packed [2]map[string][]byte
 	for i, v := range []struct{ source, cache string }{{first, strings.TrimSpace(string(cache))}, {second, t.TempDir()}} {

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// small plays a scenario with twelve machines, and returns the saved report. On a busy computer, machines
-// can really be late, so a wrong state is no error here.
+// small runs a scenario with twelve machines, and returns the saved report. A wrong machine state in the report does
+// not fail the test, because on a busy computer the checks can really be late.
 func small(t *testing.T, planed string, s scenario, flags ...string) (r report) {
 	out := t.TempDir()
 	o, err := parse(append(append(strings.Fields("-machines 12 -interval 600ms -rate 12 -mtls 0.25 -work 0.25 -outage 5s -delay 20ms -logins 5"),
@@ -86,7 +86,7 @@ func TestScenarios(t *testing.T) { // R9, R19
 		wg.Go(func() { sound(s.name, s) })
 	}
 	wg.Go(func() { sound("replicas", scenarios[1], "-replicas", "3") })
-	// With mutual TLS, a restart during a rotation can cause a refusal. See docs/load.md.
+	// This run uses no mutual TLS, because with it a restart during a rotation can cause a refusal. See docs/load.md.
 	wg.Go(func() {
 		t.Run("no check is refused", func(t *testing.T) {
 			if r := small(t, planed, scenarios[1], "-mtls", "0"); r.Wrong.Refused > 0 {
@@ -101,7 +101,8 @@ func TestScenarios(t *testing.T) { // R9, R19
 	})
 }
 
-// silence stops the machines until the plane calls one absent. The report assumes that they keep running.
+// silence stops the machines until the plane reports one as absent. The report assumes that all machines keep
+// running, so it counts the absence as a mistake of the plane.
 func silence(r *run, ctx context.Context) error {
 	r.swarm.Stop()
 	defer r.swarm.Boot(0)

@@ -67,7 +67,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
 		}
 	}
-	if !r.shared { // stop sharing connections only now, or the initial rotations would triple the handshakes
+	if !r.shared { // switch to separate connections only now; earlier, the initial rotations would triple the number of handshakes
 		r.swarm.Separate()
 	}
 	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)
@@ -123,7 +123,7 @@ func (r *run) settle(ctx context.Context, rep *report) error {
 		})
 		for i, o := range r.orders {
 			if o.State != wire.OrderDone {
-				o, _ = r.client.Order(ctx, o.Machine, o.ID) // a lost order stays unfinished
+				o, _ = r.client.Order(ctx, o.Machine, o.ID) // if the plane has lost the order, it counts as unfinished
 				r.orders[i].State = o.State
 			}
 			if o.State == wire.OrderDone {

@@ -69,8 +69,8 @@ func (p *plane) open(create bool) error {
 		return err
 	}
 	p.store = st
-	// No request runs now, so the mutex is not needed yet. It must not be held during a
-	// wait, because a goroutine that waits for a mutex stops synctest's clock.
+	// No request is running yet, so the following steps do not take the mutex. They must not wait while holding it,
+	// because a goroutine that blocks on a mutex stops synctest's clock.
 	if p.gateFile != "" {
 		if err := p.openGate(); err != nil {
 			return err

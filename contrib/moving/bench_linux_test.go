@@ -49,8 +49,8 @@ func BenchmarkOrderStart(b *testing.B) {
 	b.ReportMetric(afterSubmit.Seconds(), "max-s-after-submit")
 }
 
-// BenchmarkIdleAgent runs the agentd of the artifact next to the released one. It needs `make
-// artifacts`, and does not count the processes of probes. One iteration takes a minute.
+// BenchmarkIdleAgent compares the memory and CPU time of two idle agents: the agentd that `make artifacts` has built,
+// and the released one. Probe processes are not counted. One iteration takes a minute.
 func BenchmarkIdleAgent(b *testing.B) {
 	w, pids := defaultWorld(b), map[string]int{}
 	for name, root := range map[string]string{"new": "../..", "released": filepath.Dir(released.Need(b, "../.."))} {

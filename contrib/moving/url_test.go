@@ -24,8 +24,8 @@ func postCheck(t *testing.T, url string) int {
 	return resp.StatusCode
 }
 
-// rollURL starts a rotation that the machine "asleep" holds up. The first step ends only after fleet
-// has reached the new URL, so the command is repeated if its timeout came first.
+// rollURL starts a URL rotation, which cannot finish while the machine "asleep" is down. The first step ends only
+// after fleet has reached the new URL, so rollURL repeats the command if it timed out before that.
 func (w *world) rollURL(to string) {
 	w.t.Helper()
 	w.poll("fleet to reach the new URL", func() error {

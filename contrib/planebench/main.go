@@ -118,7 +118,7 @@ func serveNoop(addr, cert, key string) {
 type credential struct {
 	id     string
 	secret secret.Text
-	mark   *atomic.Value // the mark of the last answer, as a string
+	mark   *atomic.Value // the mark in the plane's last answer to a check, as a string
 }
 
 func bench(o options) (*result, error) {
@@ -173,7 +173,7 @@ func bench(o options) (*result, error) {
 		return nil, err
 	}
 	defer none.stop()
-	none.creds = full.creds // the client shares the processors, so it must do the same work for both servers
+	none.creds = full.creds // the client competes with the server for CPU, so it must do the same work for both servers
 	kept, err := compare(none, full, o.load, o.rounds)
 	if err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func bench(o options) (*result, error) {
 	if r.New, err = compare(none, full, load{conns: conns, each: o.each, fresh: true}, o.rounds); err != nil {
 		return nil, err
 	}
-	// One long round includes several flushes of the store.
+	// Use one long round, so that the measurement includes several flushes of the store.
 	r.Busy, err = compare(none, full, load{conns: conns, each: 8 * o.each, rate: 0.7 * r.ChecksPerS}, 1)
 	return r, err
 }
@@ -231,7 +231,8 @@ func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Databa
 	if err := serve(); err != nil || db == nil {
 		return t, err
 	}
-	// The first check of a machine rewrites its row, which is faster before the migration.
+	// The first check of a machine rewrites its row. Send these checks before the migration, because bbolt handles
+	// them faster.
 	err = t.each(256)
 	t.stop()
 	if err == nil {

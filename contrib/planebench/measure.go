@@ -66,8 +66,8 @@ func (c *comparison) figures() []*float64 {
 	return []*float64{&c.Base.Micros, &c.Base.PerS, &c.Base.P99Ms, &c.Check.Micros, &c.Check.PerS, &c.Check.P99Ms, &c.Ratio}
 }
 
-// measure runs one round. The handshakes of kept connections are not included. At a fixed rate, a latency
-// counts from when the request was due, so a stall also shows in the requests that it has held up.
+// measure runs one round. The handshakes of keep-alive connections are not included. At a fixed rate, latency is
+// measured from the time a request was scheduled, so a stall also counts for the requests that it delayed.
 func measure(t *target, l load) (side, error) {
 	var before time.Duration
 	start := sync.OnceValue(func() time.Time { before = t.cpu(); return time.Now() })
@@ -105,7 +105,8 @@ func measure(t *target, l load) (side, error) {
 	return side{float64((t.cpu() - before).Microseconds()) / n, n / length.Seconds(), swarm.Percentile(all, 99)}, err
 }
 
-// next sends the check of the next machine. A refusal is an error, because it costs less than a check.
+// next sends the check of the next machine. It treats a refusal as an error, because a refusal costs less than an
+// accepted check and would distort the result.
 func (t *target) next(c *conn, fresh bool) (err error) {
 	if fresh {
 		if c, err = t.dial(); err != nil {
@@ -131,7 +132,8 @@ func (t *target) cpu() time.Duration {
 // onPostgres compares a plane on PostgreSQL with one on bbolt.
 type onPostgres struct {
 	*comparison
-	// WholeRatio also counts the CPU time of both sides between and after the rounds, such as a vacuum.
+	// WholeRatio is like Ratio, but includes the CPU time that both planes use between and after the rounds, for
+	// example for a vacuum.
 	WholeRatio float64 `json:"whole_ratio"`
 	Rows       float64 `json:"rows_written_per_check"` // in all tables, so heartbeats count too
 }

@@ -2,9 +2,8 @@ package programs
 
 import "time"
 
-// Await calls ok() until it returns true, and reports whether that happened within the limit. It
-// pauses longer after a slow call, so that an ok() that starts programs leaves the processors to
-// the work that it waits for.
+// Await calls ok() until it returns true, and reports whether that happened within the limit. It pauses longer after
+// a slow call, so that an expensive ok() does not take CPU time from the awaited work.
 func Await(limit time.Duration, ok func() bool) bool {
 	for end := time.Now().Add(limit); ; {
 		began := time.Now()

@@ -35,9 +35,9 @@ func ActAsSSH() {
 	os.Exit(1)
 }
 
-// CountSSH creates a program named ssh that records its starts. It is a copy of the test program,
-// because fleet does not cache the answers of a script. With the variables in environ, fleet finds this
-// program instead of the real ssh. starts returns the command lines of all starts since its last call.
+// CountSSH creates a program named ssh that records its starts. The program is a copy of the test binary, because
+// fleet does not cache the results of ssh -G if ssh is a script. With the variables in environ, fleet finds this
+// program instead of the real ssh. starts() returns the command lines of all starts since its previous call.
 func CountSSH(t testing.TB) (environ []string, starts func() []string) {
 	t.Helper()
 	real, err := exec.LookPath("ssh")

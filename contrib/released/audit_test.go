@@ -72,7 +72,8 @@ func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {
 		return []string{"login", url, "--ca-pin", strings.Fields(pin)[0], "--key", key}
 	}
 	must(old, "old", "fleet", append(login(created), "--invite-file", filepath.Join(data, "owner.invite"))...)
-	// The socket for the status opens after the port, but before the plane answers a login.
+	// planed opens its status socket after its port, so an open port is not enough for `planed status`. The login
+	// above has succeeded, so the socket is open by now.
 	status := must(now, "now", "planed", "status", "--data", data)
 	must(now, "now", "fleet", login(status)...)
 	must(old, "old", "fleet", "audit", "verify")

@@ -38,8 +38,9 @@ func (w *workstation) admitMany(n int) {
 	}
 }
 
-// TestLongListsWorkAcrossVersions upgrades a plane, rolls it back and upgrades it again. The list is
-// longer than a page, than one part of a table, and than the memory of --sort.
+// TestLongListsWorkAcrossVersions upgrades a plane, rolls it back and upgrades it again. The list of machines exceeds
+// three limits: the size of a page, the number of rows that fleet aligns together, and the memory that --sort uses
+// before it spills to a file.
 func TestLongListsWorkAcrossVersions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it builds the released programs")

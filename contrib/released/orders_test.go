@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-// The released planed does not know orders. It can get a store that contains some, if an update of the
-// plane is undone. The orders must still wait after the released planed has used the store.
+// The released planed does not support orders, but after a rollback it can open a store that contains some. These
+// orders must still be waiting after the released planed has used the store.
 func TestReleasedPlanedOpensStoreWithOrders(t *testing.T) {
 	if testing.Short() {
 		t.Skip("building the released programs takes too long for -short")

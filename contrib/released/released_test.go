@@ -118,7 +118,7 @@ func TestCommandsAndFlagsStay(t *testing.T) {
 				below := slices.ContainsFunc(is.commands, func(c string) bool {
 					return slices.Contains(after[strings.TrimSpace(command+" "+c)].flags, f)
 				})
-				global := slices.Contains(after[""].flags, f) // only the first page lists these flags
+				global := slices.Contains(after[""].flags, f) // only the top-level help lists global flags
 				if !slices.Contains(is.flags, f) && !below && !global {
 					t.Errorf("%s %s has no %s any more", name, command, f)
 				}

@@ -201,7 +201,7 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 	}
 	w.must(newFleet, "person", "key", "rm", "dana", second)
 
-	// The new fleet remembers the file of the key that logged in.
+	// The new fleet remembers which key file was used to log in, so it can sign later changes without --key.
 	w.must(newFleet, "person", "key", "add", "dana", other+".pub")
 	w.must(newFleet, "person", "add", "dana", "--role", "owner", "--out", filepath.Join(w.home, "dana.invite"))
 	w.must(newFleet, "login", w.url, "--key", other, "--invite-file", filepath.Join(w.home, "dana.invite"))

@@ -17,14 +17,14 @@ import (
 
 const disconnect = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'fleet' AND datname = current_database();"
 
-// sheds waits until the traffic has got several 503 answers.
+// sheds waits until the plane has answered several requests of the traffic with 503.
 func (w *world) sheds() {
 	w.t.Helper()
 	before := w.busy.Load()
 	w.await("answers with status 503", func() bool { return w.busy.Load() >= before+10 })
 }
 
-// An outage is longer than the silence after which machines are absent.
+// Each outage lasts longer than a machine can be silent and still count as present.
 func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	slow(t)
 	readOnly := func(value string) func(*world) {
@@ -94,7 +94,7 @@ func TestFailoverToStreamingStandby(t *testing.T) {
 	defer standby.Close()
 	w.sql("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf();")
 	w.await("synchronous replication", func() bool { return w.sql("SELECT sync_state FROM pg_stat_replication") == "sync" })
-	// c knows both servers. For a and b, one address moves.
+	// The DSN of c lists both servers. The DSNs of a and b have a single address, which is redirected to the standby.
 	w.c.end(syscall.SIGTERM)
 	w.write(w.c.dir+".dsn", w.db.DSN(standby.Addr, w.db.Server.Addr))
 	w.c.start()
@@ -139,7 +139,7 @@ func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 	for _, fault := range []struct {
 		text         string // only messages with this text are lost
 		every, count int64
-	}{{"", 23, 150}, {"COMMIT\x00", 3, 40}, {"INSERT 0 1\x00", 3, 30}} { // after the last two, the change is made
+	}{{"", 23, 150}, {"COMMIT\x00", 3, 40}, {"INSERT 0 1\x00", 3, 30}} { // the last two faults can lose the confirmation of a completed change
 		var seen atomic.Int64
 		for _, r := range w.all {
 			r.network.CutIf(func(_ bool, data []byte) bool {
@@ -185,7 +185,7 @@ func TestNoConnectionIsLeft(t *testing.T) {
 	}
 	tr := w.startTraffic()
 
-	// The pools are used up, because their connections wait for a lock.
+	// Lock a table, so that all connections in the pools end up waiting for the lock.
 	holder := exec.CommandContext(t.Context(), filepath.Join(must(pgtest.Bin()), "psql"), "-X", w.db.DSN())
 	input := must(holder.StdinPipe())
 	w.ok(holder.Start())

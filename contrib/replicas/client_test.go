@@ -26,10 +26,10 @@ var client = &http.Client{Timeout: 20 * time.Second, CheckRedirect: func(*http.R
 	Transport: &http.Transport{DisableKeepAlives: true, TLSHandshakeTimeout: 2 * time.Second, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 
 type request struct {
-	path   string // with the method
+	path   string // method and path, such as "GET /healthz"
 	bearer string
 	header map[string]string
-	body   any // a string, or a document
+	body   any // a string is sent as it is, any other value as JSON
 }
 
 type answer struct {
@@ -72,7 +72,7 @@ func (w *world) once(url string, r request) answer {
 	return answer{resp.StatusCode, string(body), resp.Cookies()}
 }
 
-// expect repeats a request until the plane decides, and compares the status.
+// expect repeats a request until the plane gives a final answer. It fails the test if that answer has another status.
 func (w *world) expect(status int, url string, r request) answer {
 	w.t.Helper()
 	a := w.once(url, r)
@@ -85,7 +85,7 @@ func (w *world) expect(status int, url string, r request) answer {
 	return a
 }
 
-// get returns the document with which the plane accepts a request.
+// get sends a request, expects status 200, and returns the decoded response.
 func get[T any](w *world, url string, r request) (doc T) {
 	w.t.Helper()
 	if a := w.expect(200, url, r); a.status == 200 {
@@ -96,7 +96,8 @@ func get[T any](w *world, url string, r request) (doc T) {
 	return doc
 }
 
-// spend returns a signed request that the plane has accepted. Each attempt needs a new nonce.
+// spend sends a signed request until the plane accepts it, and returns the request and the answer. It calls sign()
+// for each attempt, because a nonce works only once.
 func (w *world) spend(url string, sign func() request) (r request, a answer) {
 	w.t.Helper()
 	w.await("an answer to the signed request", func() bool {
@@ -186,7 +187,7 @@ func (w *world) order(m *machine, id string, exit int) {
 	}
 }
 
-// traffic is the daily life of a plane. All its requests are valid, so each refusal fails the test.
+// traffic sends a plane's usual requests in the background. All of them are valid, so any refusal fails the test.
 type traffic struct {
 	w       *world
 	rounds  []*atomic.Int64 // one counter for each activity
@@ -206,7 +207,7 @@ func (w *world) startTraffic() *traffic {
 		m := w.admit(fmt.Sprint("box", i))
 		tr.repeat(func() {
 			sent, r := time.Now(), m.check()
-			r.body = r.body.(string) + strings.Repeat(" ", i*5000) // large bodies are authenticated on another path
+			r.body = r.body.(string) + strings.Repeat(" ", i*5000) // the plane authenticates large bodies with different code
 			w.expect(200, w.url, r)
 			heard.Store(m.id, sent)
 		})
@@ -254,7 +255,7 @@ func (tr *traffic) repeat(f func()) {
 	})
 }
 
-// flows waits until each activity has succeeded from its beginning to its end.
+// flows waits until each activity has completed a whole new round.
 func (tr *traffic) flows() {
 	tr.w.t.Helper()
 	var before []int64
@@ -266,8 +267,8 @@ func (tr *traffic) flows() {
 	}
 }
 
-// finish ends the traffic. All replicas must serve, and must have copied the same audit chain, in
-// which each order began and ended once.
+// finish ends the traffic. All replicas must be serving and must have identical copies of the audit log. That log
+// must show that each order began and ended exactly once.
 func (tr *traffic) finish() {
 	w := tr.w
 	w.t.Helper()

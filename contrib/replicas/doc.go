@@ -1,3 +1,3 @@
-// Package replicas tests a plane of three planed processes, with a real PostgreSQL and a balancer that
-// pins nothing. It contains only tests.
+// Package replicas tests a plane of three planed processes, with a real PostgreSQL and a load balancer without
+// session affinity. It contains only tests.
 package replicas

@@ -132,7 +132,8 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 	slow(t)
 	w := newWorld(t, pgtest.NewDatabase(t), patient)
 	tr := w.startTraffic()
-	// inTransaction sends a signal while the replica writes the audit log, and so holds its lock.
+	// inTransaction sends a signal to a replica while that replica is writing to the audit log and therefore holds
+	// the log's lock.
 	inTransaction := func(r *replica, sig syscall.Signal) {
 		var sent atomic.Bool
 		r.network.CutIf(func(toServer bool, data []byte) bool {
@@ -191,7 +192,8 @@ func TestRollingUpgradeToLaterSchema(t *testing.T) {
 func TestEachEventIsNotifiedOnce(t *testing.T) {
 	slow(t)
 	program := t.TempDir() + "/notify"
-	// A shell writes the script. If this process did, a parallel fork could inherit the open file and make it busy.
+	// Let a shell write the script. If this process wrote it, a concurrent fork could inherit the open file, and
+	// running the script would fail with ETXTBSY.
 	must(exec.Command("sh", "-c", `printf '#!/bin/sh\ncat >>"$0.log"\n' >"$0"; chmod 700 "$0"`, program).Output())
 	w := newWorld(t, pgtest.NewDatabase(t), "--notify", program, "--check-interval=10m")
 	m := w.admit("box")
@@ -202,11 +204,11 @@ func TestEachEventIsNotifiedOnce(t *testing.T) {
 		w.order(m, fmt.Sprint("job", jobs), 1)
 		w.await("the notification", func() bool { return count(jobs) > 0 })
 	}
-	// Between sending and saving, the end of a replica repeats an event. So only the first event of each
-	// pair is sure to come once.
+	// If a replica stops after it has sent an event but before it has saved that fact, the event is sent again. This
+	// can affect the second event of each pair, so the test requires only the first to arrive exactly once.
 	pair := func() { fail(); fail() }
 	pair()
-	w.a.process.Signal(syscall.SIGSTOP) // a started first, so it has the duty
+	w.a.process.Signal(syscall.SIGSTOP) // a started first, so it is the replica that sends notifications
 	pair()
 	w.a.process.Signal(syscall.SIGCONT)
 	w.a.answers(200)

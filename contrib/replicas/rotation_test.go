@@ -20,7 +20,7 @@ const (
 	hasty    = "--check-interval=200ms"
 )
 
-// gateReaches waits until the gate rotation has this step or outcome.
+// gateReaches waits until the gate rotation reaches the given step or outcome.
 func (w *world) gateReaches(word string) (r wire.MaterialRotation) {
 	w.t.Helper()
 	w.await("the rotation to reach "+word, func() bool {
@@ -62,7 +62,7 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 	w.gateReaches(wire.RotationDone)
 	w.a.shows("c: silent")
 
-	w.c.network.Hang() // c wakes up, and cannot learn what it missed
+	w.c.network.Hang() // c resumes without its database, so it cannot learn what it missed
 	w.c.process.Signal(syscall.SIGCONT)
 	for _, box := range []*machine{m, &old} {
 		if a := w.once(w.c.url, box.check()); !a.later() {
@@ -134,7 +134,7 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--key", w.owner.keyFile)
-	w.c.end(syscall.SIGTERM) // c misses everything
+	w.c.end(syscall.SIGTERM) // c is down during both rotations
 	oldPlane, oldKey := read(w.a.dir+"/plane.json"), read(w.a.dir+"/replica.key")
 
 	var made struct{ Root struct{ Pin string } }
@@ -183,11 +183,11 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.a.process.Signal(syscall.SIGHUP)
 	w.agree("roots.pem", read(w.a.dir+"/root.pem"))
 	w.b.end(syscall.SIGTERM)
-	w.ok(os.Remove(w.b.dir + "/roots.pem")) // a person withdraws the trust
+	w.ok(os.Remove(w.b.dir + "/roots.pem")) // a person removes the additional trusted roots
 	w.b.start()
 	w.agree("roots.pem", "")
 
-	// replica.key is replaced. As after a restore, the database then knows no former files.
+	// Replace replica.key, and delete the shared files from the database, as a restore does.
 	for _, r := range w.all {
 		r.end(syscall.SIGTERM)
 		w.ok(os.Remove(r.dir + "/replica.key"))
@@ -201,7 +201,7 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.b.start()
 	w.agree("plane.json", plane)
 	w.write(w.c.dir+"/replica.key", read(w.a.dir+"/replica.key"))
-	w.ok(os.Remove(w.c.dir + "/edition.json")) // c is a copy of unknown age, with another intermediate
+	w.ok(os.Remove(w.c.dir + "/edition.json")) // now the age of c's files is unknown; c also gets another intermediate
 	w.must("planed", "ca", "renew", "--data", w.c.dir, "--root-key", w.b.dir+"/root.next.key")
 	w.c.start()
 	w.agree("intermediate.key", key)

@@ -1,4 +1,5 @@
-// Package saved writes text as editors and shells save it, for tests of the readers of people's files.
+// Package saved encodes text in the ways that editors and shells save it. Tests use it for code that reads files
+// written by people.
 package saved
 
 import (
@@ -10,7 +11,8 @@ import (
 	"unicode/utf16"
 )
 
-// Forms returns the forms of a text with LF line ends, by name.
+// Forms returns the text with different line ends and encodings, keyed by the name of the form. The given text must
+// have LF line ends.
 func Forms(text string) map[string]string {
 	windows := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string]string{

@@ -54,8 +54,8 @@ func token(t *testing.T, file string) wire.CredentialGate {
 	return g
 }
 
-// checkWithGate sends a check with a gate token and no credential, and returns the status.
-// If the plane accepts the token, it answers that the header of the check is missing.
+// checkWithGate sends a check with a gate token and no credential, and returns the status. If the plane accepts the
+// gate token, it answers 400, because the request lacks the check header.
 func checkWithGate(t *testing.T, p *Plane, gate string) int {
 	t.Helper()
 	roots := x509.NewCertPool()

@@ -82,7 +82,8 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 			t.Fatal(err)
 		}
 	}
-	// The plane accepts a certificate before the machine makes it the current one.
+	// The plane accepts a certificate before the machine makes it the current one, so wait for both the plane and the
+	// machine.
 	index := map[string]int{}
 	for i, m := range s.Machines {
 		index[m.ID] = i

@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// Machines may sleep on a long interval. Each later planed must know that, whatever its settings are.
+// Machines that were given a long interval may still be waiting for their next check. Every planed that starts later
+// must know that interval, whatever its own settings are.
 func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	ctx, dir := t.Context(), t.TempDir()
 	ok := func(err error) {
@@ -45,7 +46,7 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	}
 	id := p.machines[0].Machine
 	serves(p, id, 600)
-	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"} // above the default rate, but fixed
+	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"} // exceeds the default check rate, but an explicit interval does not grow
 	serves(p, id, 0.2)
 
 	dsn, err := Migrate(ctx, binary, p.Dir, pgtest.NewDatabase(t).DSN())

@@ -27,7 +27,8 @@ func Migrate(ctx context.Context, binary, dir, dsn string) (file string, err err
 	})
 }
 
-// Retry calls f up to five times, until it succeeds. On a busy computer, the database can miss a deadline.
+// Retry calls f up to five times, until it succeeds. Retries are needed because the database can miss a deadline on a
+// busy computer.
 func Retry(ctx context.Context, f func() error) error {
 	err := f()
 	for n := 1; n < 5 && err != nil; n++ {

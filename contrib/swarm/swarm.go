@@ -162,8 +162,8 @@ type counted struct {
 func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	began := time.Now()
 	c.m.client.Store(c.Client)
-	// Wait before the check's deadline begins. Otherwise, checks would time out in the queue of the shared
-	// connections, and each time-out would cost a new handshake.
+	// Wait for a free slot here, before the check's deadline begins. Otherwise, checks would time out while they wait
+	// for a shared connection, and each time-out would cost a new handshake.
 	turns := c.s.sharing
 	if c.s.separate.Load() {
 		turns = c.s.checks

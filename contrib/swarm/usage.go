@@ -47,7 +47,8 @@ func childrenOf(parents []int) (children []int) {
 	return children
 }
 
-// field returns the number with index i among the words that follow a marker in a file, or 0.
+// field returns the number with index i among the words that follow a marker in a file. It returns 0 if there is no
+// such number.
 func field(file, marker string, i int) (n int64) {
 	b, _ := os.ReadFile(file)
 	_, rest, _ := strings.Cut(string(b), marker)

@@ -301,7 +301,7 @@ func TestResumeFromSnapshotWaitsForClock(t *testing.T) { // R22, R27
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
-	// The plane shows the new generation before agentd has renamed its file.
+	// The plane shows the new generation before agentd has renamed credential.next, so wait for the rename too.
 	w.await("the promotion on disk", func() bool {
 		_, err := os.Lstat(filepath.Join(w.data, "credential.next"))
 		return os.IsNotExist(err)

@@ -114,7 +114,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 
 func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	_, c := newAgent(t, func(n int, nc net.Conn, r *http.Request) {
-		if n > 2 { // if an earlier request had started the session, the agent would return the session now
+		if n > 2 { // this refusal proves that no earlier request started the session, or the agent would return it
 			nc.Write([]byte("HTTP/1.1 409 Conflict\r\nContent-Length: 30\r\n\r\n" + `{"error":{"code":"draining"}}` + "\n"))
 		}
 	})
@@ -299,8 +299,8 @@ func (l *left) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// The client calls Settle before it waits for more output, even if it has already received a part
-// of the next frame. After this check, the agent closes the connection, and the client reconnects.
+// The client must call Settle before it waits for more output, even if it has already received a part of the next
+// frame. Once the fake agent has verified this, it closes the connection, and the client reconnects.
 func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
 	out := &gathering{}
 	_, c := newAgent(t, func(n int, nc net.Conn, _ *http.Request) {

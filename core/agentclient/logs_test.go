@@ -21,8 +21,8 @@ var errEnough = errors.New("that is enough")
 // closing is the start of a response after which the connection ends.
 const closing = "HTTP/1.1 200 OK\r\nConnection: close\r\n"
 
-// After a reconnect, the log continues after the last byte, even within a line. An older agent
-// cannot search its log for the last line, so a notice says that lines may be missing.
+// After a reconnect, the log continues after the last received byte, even within a line. An older agent cannot search
+// its log for the last received line, so the client then warns that lines may be missing.
 func TestFollowLogsContinuesAfterReconnect(t *testing.T) {
 	long := strings.Repeat("x", 2*maxAfter)
 	parts := []string{"one\ntwo\n", "three\nfo", "", "ur\n", long + "\n", "five\n"}

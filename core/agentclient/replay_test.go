@@ -40,7 +40,7 @@ func TestOldOutputAsksTheTerminalNothing(t *testing.T) {
 	}
 }
 
-// Removing one query must not form another one.
+// When the filter removes a terminal query, the bytes around it must not join to form another query.
 func FuzzReplay(f *testing.F) {
 	for _, c := range replays {
 		f.Add([]byte(c.old))

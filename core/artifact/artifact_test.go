@@ -179,7 +179,7 @@ func TestUnsignedMachOIsRefused(t *testing.T) {
 	if err := checkMachO("bin", prog); err != nil {
 		t.Error("a program linked by Go is refused:", err)
 	}
-	// Changing the load command removes the signature.
+	// Change the type of the load command LC_CODE_SIGNATURE, so that the program appears unsigned.
 	unsigned := bytes.Clone(prog)
 	for i := 32; i+8 < 4096; i++ {
 		if bytes.Equal(unsigned[i:i+8], []byte{0x1d, 0, 0, 0, 0x10, 0, 0, 0}) {

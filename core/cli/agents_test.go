@@ -198,9 +198,8 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 	}
 }
 
-// An exact name takes precedence over a prefix. The exact name can be in a link or at the plane. If
-// the plane does not answer, fleet refuses a prefix, because a machine could have exactly this name
-// there.
+// An exact name takes precedence over a prefix, whether the name is stored in a link or at the plane. If the plane
+// does not answer, fleet refuses a prefix, because the plane might know a machine with exactly that name.
 func TestExactNameWinsOverPrefix(t *testing.T) {
 	a := newAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {

@@ -183,7 +183,7 @@ func TestSecretIsWrittenToNewPrivateFile(t *testing.T) {
 		if _, _, exit := p.run(append(args, "--out", file)...); exit != fault.Usage || len(p.asked) != 1 {
 			t.Errorf("exit %d, asked %v: a file that is there is not replaced, and no secret made for it", exit, p.asked)
 		}
-		// The file cannot be written, so the token is deleted.
+		// If fleet cannot write the file, it must delete the token that it has just created.
 		_, _, exit = p.run(append(args, "--out", filepath.Join(p.home, strings.Repeat("x", 300)))...)
 		if exit == 0 || args[0] == "token" && p.asked[len(p.asked)-1] != "token rm ci" {
 			t.Errorf("exit %d, asked %v", exit, p.asked)

@@ -62,7 +62,8 @@ func TestParseEnv(t *testing.T) {
 	}
 }
 
-// fleet refuses the whole file, because a part of it would be a different environment.
+// fleet refuses a file that is too large, because using only a part of it would give the command a different
+// environment.
 func TestLargeEnvFileIsRefused(t *testing.T) {
 	p := newFake(t)
 	file := filepath.Join(t.TempDir(), "vars")

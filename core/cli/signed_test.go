@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// A plane that was taken over must not get a signature for another host or root by naming it as the
-// previous one.
+// To abort a rotation, fleet signs the previous URL or roots, which the plane reports. A compromised plane must not
+// get other values signed that way.
 func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	p := newFake(t)
 	known, err := operator.DirsOf(p.getenv).OpenPlane("")
@@ -43,7 +43,7 @@ func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.Materia
 	}
 }
 
-// A plane that was taken over could get the highest version signed, and machines would then refuse
+// If fleet signed any version, a compromised plane could ask for the highest possible one. Machines would then refuse
 // every later statement.
 func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
 	p := newFake(t)
@@ -53,8 +53,8 @@ func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
 	}
 }
 
-// A plane that was taken over could name the URL of another plane. The machines there may have the
-// same signers.
+// A compromised plane could report the URL of another plane as one of its own. If the machines of that plane have the
+// same signers, they would accept the statement too.
 func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	p := newFake(t)
 	p.rotates = p.idle(2, "https://other.example", "https://new.example")
@@ -77,7 +77,7 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	signs(to...)
 }
 
-// The login session is sent to the plane's new URL, so the plane alone must not choose it.
+// fleet sends the login session to the plane's new URL, so it uses that URL only if the person has named it.
 func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	p := newFake(t)
 	var asked atomic.Int32

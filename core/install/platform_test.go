@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A version that failed must not be installed automatically only because the file that names it
-// cannot be read.
+// The file "held" names a version that failed. If that file cannot be read, fleet must not assume that it may install
+// the version automatically.
 func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 	id := strings.Repeat("0a", 32)
 	for content, want := range map[string]string{"-": "", id + "\n": id, "": unreadable, id[:30]: unreadable, "/": unreadable} {

@@ -54,7 +54,7 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 	}
 	keep("new", 0, time.Hour)
 	keep("old", 0, submittedFor+time.Hour)
-	for i := range 4 { // a zero byte has six characters in JSON
+	for i := range 4 { // the size is divided by 6, because JSON encodes a zero byte in six characters
 		keep(fmt.Sprint("large-", i), submittedBytes/6/3, 2*time.Hour+time.Duration(i)*time.Minute)
 	}
 	if err := p.SweepSubmitted(now); err != nil {

@@ -143,8 +143,8 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 	}
 }
 
-// Without the mark, a plane that was taken over could make a person run a command that looks like
-// advice of fleet.
+// fleet marks texts that come from the plane. Otherwise, a compromised plane could suggest a command that looks like
+// fleet's own advice.
 func TestTextOfPlaneIsMarked(t *testing.T) {
 	status := 0
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {

@@ -49,7 +49,8 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 	}
 }
 
-// A long list comes in chunks. The last, empty chunk can arrive after the end of the document.
+// A long list uses chunked encoding, and the final empty chunk can arrive after the end of the JSON document. The
+// client must still reuse the connection.
 func TestConnectionStaysOpenAfterList(t *testing.T) {
 	from, read := make(chan string, 2), make(chan struct{}, 2)
 	url, authority := fakePlane(t, func(w http.ResponseWriter, r *http.Request) {

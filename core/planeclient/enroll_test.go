@@ -40,7 +40,7 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 			t.Errorf("%s: the answer is %+v, %v", x.link, a, err)
 		}
 	}
-	code = "ABCD-EFGH; reboot" // people copy `fleet approve CODE`
+	code = "ABCD-EFGH; reboot" // dangerous, because people paste `fleet approve CODE` into a shell
 	if a, err := c.Enroll(t.Context(), wire.EnrollRequest{}); err == nil || !strings.Contains(err.Error(), "is not a plane") {
 		t.Errorf("%+v, %v", a, err)
 	}

@@ -39,7 +39,8 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 	}
 }
 
-// fleet delete removes the link of a machine that the plane reports as deleted.
+// fleet delete removes the link of a machine that the plane reports as deleted. The client must therefore refuse such
+// a report if it names another machine than the requested one.
 func TestDeletionOfAnotherMachineIsRefused(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

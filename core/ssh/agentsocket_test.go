@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/place"
 )
 
-// Another account can serve a socket in /tmp. Only the bridge program on the machine checks who
-// serves it.
+// Another account could listen on a socket in /tmp. fleet must reach such a socket through the bridge program on the
+// machine, because only that program checks who is listening.
 func TestSocketInSharedDirectoryNeedsBridge(t *testing.T) {
 	for home, want := range map[string]bool{"/home/ops": false, "/home/" + strings.Repeat("a", 80): true} {
 		d, err := place.Resolve(place.Facts{Scope: place.User, Account: "ops", UID: 1000, Home: home})

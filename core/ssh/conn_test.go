@@ -108,7 +108,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	}
 }
 
-// The race detector finds a key exchange that changes what other goroutines read.
+// The test reads the host key during later key exchanges, so that the race detector reports any unsynchronized write.
 func TestHostKeyIsReadDuringLaterKeyExchanges(t *testing.T) {
 	c := operator(t, server(t, "RekeyLimit 16K")).confirmed(t)
 	done := make(chan error, 1)

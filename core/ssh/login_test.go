@@ -286,7 +286,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 	}
 }
 
-// nilServer returns a server whose address is not used.
+// nilServer returns a server for tests that need one for their setup but never connect to it.
 func nilServer(t *testing.T) *loopback.Server { return server(t, "") }
 
 // TestNextKeyIsTriedWhenOneDoesNotSign uses a first key that the server accepts but

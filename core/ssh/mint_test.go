@@ -47,7 +47,7 @@ func serveMint(t *testing.T, dir string, requests int, answer string) <-chan err
 	return served
 }
 
-// The agent answers only after it has received both requests.
+// The fake agent answers only after it has received both requests, so the client must not wait for the first answer.
 func TestTokenAndIdentityTakeOneRoundTrip(t *testing.T) { // R5
 	c := operator(t, server(t, "")).confirmed(t)
 	dir := t.TempDir()

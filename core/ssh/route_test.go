@@ -375,7 +375,7 @@ func TestBusyJumpHostIsRetried(t *testing.T) {
 	}
 }
 
-// hold uses the only login that the server allows at a time.
+// hold occupies the server's only slot for a login in progress.
 func hold(t *testing.T, s *loopback.Server) net.Conn {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {

@@ -140,7 +140,7 @@ func listen(t *testing.T, path string) string {
 	return path
 }
 
-// The server gives the same answer for all four causes.
+// The SSH server refuses the channel in the same way for every cause, so fleet must find the cause itself.
 func TestWhyRefusedFindsCause(t *testing.T) {
 	short, err := os.MkdirTemp("/tmp", "why")
 	if err != nil {

@@ -68,7 +68,7 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 		if err := os.WriteFile(file, []byte(old), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		whole := strings.Index(text, body) + len(body) + 1 // with the line break
+		whole := strings.Index(text, body) + len(body) + 1 // the end of the script, including its line break
 		for _, cut := range []int{0, 1, len(text) / 2, whole - 2, whole, len(text) - 2} {
 			cmd := exec.Command("sh", "-c", shell)
 			cmd.Stdin = strings.NewReader(text[:cut])

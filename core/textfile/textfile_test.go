@@ -60,7 +60,8 @@ func TestReadFileRefusesEndlessFile(t *testing.T) {
 	}
 }
 
-// FuzzDecode checks that all forms of a text give this text, whatever the size of the reads.
+// FuzzDecode checks that a text is decoded correctly from every encoding and line end, whatever the size of the
+// reads.
 func FuzzDecode(f *testing.F) {
 	for _, s := range []string{"", "a\n\nb\tc", "é 😀 \u0a0d\n", "\xff\xfe\x00", strings.Repeat("long", 3000)} {
 		f.Add(s)

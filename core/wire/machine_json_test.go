@@ -13,7 +13,7 @@ func FuzzMachineJSON(f *testing.F) {
 		f.Fatal("cannot read the golden machine:", err)
 	}
 	f.Add(everyField)
-	// Each field is also tried with its zero value, which shows if two fields are mixed up.
+	// Leave out each field in turn, so that it has its zero value. This reveals two fields that are mixed up.
 	for line := range bytes.Lines(everyField) {
 		f.Add(bytes.Replace(everyField, line, nil, 1))
 	}

@@ -26,8 +26,7 @@ func (p *pieces) Write(b []byte) (int, error) {
 	return p.ResponseRecorder.Write(b)
 }
 
-// Many people can read the audit log slowly at the same time, so an answer must not be in memory as
-// a whole.
+// Many slow clients can read the audit log at the same time, so the plane must not hold a whole response in memory.
 func TestAuditLogIsSentInPieces(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for i := range 2*auditGroup + 10 {

@@ -70,8 +70,8 @@ func (w *world) through(token, bearer string, seq string) *httptest.ResponseReco
 	return w.do("POST", wire.PathCheck, bearer, running, wire.HeaderCheck, "instance=a; seq="+seq, wire.HeaderGate, token)
 }
 
-// Only the endpoints for machines require a gate token, except those that a machine
-// needs to return after a long sleep. A refusal looks like every other 401.
+// The endpoints for machines require a gate token, except those that a machine needs in order to return after a long
+// sleep. No other endpoint requires one. A refusal looks like every other 401.
 func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 	w, _, old := gatedWorld(t)
 	same := `{"error":{"code":"unauthorized"}}` + "\n"

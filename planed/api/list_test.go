@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// listWorld has two machines without a name, and n machines from web-000 on.
+// listWorld returns a world with two unnamed machines, and n machines named web-000, web-001 and so on.
 func listWorld(t testing.TB, n int, labels map[string]string) *world {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	var group sync.WaitGroup
@@ -47,7 +47,7 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 		large[fmt.Sprintf("%063d", i)] = strings.Repeat("x", 63)
 	}
 	w := listWorld(t, 500, large)
-	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // the last limit is above pageBytes
+	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // with the limit 1000, pageBytes ends the first page
 		var places []wire.MachinePlace
 		pages := 0
 		for after := ""; pages == 0 || after != ""; pages++ {

@@ -160,7 +160,8 @@ func matchOpenAPI(t testing.TB, r *http.Request, body string, rec *httptest.Resp
 		}
 	}
 	match("answer", o.Responses.Status(http.StatusOK).Value.Content, rec.Body.Bytes())
-	// The plane tolerates more than the document allows: null, and a machine's unknown fields and parameters.
+	// Do not validate the requests of fuzz tests and machines. The plane tolerates more than the document allows:
+	// null values, and unknown fields and parameters from a machine.
 	if strings.HasPrefix(t.Name(), "Fuzz") || o.Tags[0] == "machines" {
 		return
 	}

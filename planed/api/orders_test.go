@@ -166,8 +166,8 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	}
 }
 
-// A machine has sent the same body in every check since before the plane was updated. The updated
-// plane must read this body again, because it knows more fields.
+// A machine has sent the same body in every check since before the plane was updated. The updated plane must parse
+// this body again, because it reads fields that the older plane ignored.
 func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`

@@ -41,8 +41,8 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 	}
 }
 
-// Each new machine raises the credit of the normal accounts by more than its admission costs.
-// Admissions must be limited nevertheless.
+// Each new machine raises the general rate limits by more than its admission costs. Admissions must be limited
+// nevertheless.
 func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	q := quota{now: func() time.Time { return now }}

@@ -100,7 +100,7 @@ func (s *slow) SetReadDeadline(at time.Time) error {
 	return nil
 }
 
-// arrive makes n bytes of the body arrive, unless the plane has given it up.
+// arrive makes n bytes of the body arrive, unless the plane has stopped reading the body.
 func (s *slow) arrive(n int) {
 	select {
 	case s.pieces <- n:
@@ -219,8 +219,8 @@ func TestLargestRequestsFit(t *testing.T) {
 // w64 returns s and 64 more characters.
 func w64(s string) string { return s + strings.Repeat("x", 64) }
 
-// Strangers who send forms slowly must not keep people away from the web pages, which run only a
-// few requests at once.
+// The web pages handle only a few requests at once. Strangers who send forms slowly must not occupy these slots and
+// keep people out.
 func TestPageRunsOnlyWithCompleteForm(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	forms := make(chan string, 2)

@@ -208,7 +208,7 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	if rec := add(newSoftKey(t), hard); rec.Code != http.StatusOK {
 		t.Error(rec.Code, rec.Body)
 	}
-	// A login with a touch counts for ten minutes.
+	// For ten minutes after a login with a touch, changes of rights need no further touch.
 	for k, want := range map[ssh.Signer]int{soft: http.StatusForbidden, hard: http.StatusOK} {
 		var a wire.LoginAnswer
 		must(t, json.Unmarshal(w.do("POST", wire.PathLogin, "", w.loginRequest(k)).Body.Bytes(), &a))

@@ -63,8 +63,7 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 		t.Error(st, err)
 	}
 
-	// These copies do not contain exactly the entries to remove, so they must be
-	// refused.
+	// Each of these copies lacks or alters an entry that would be removed, so the prune must be refused.
 	b, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +95,7 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 	must(`"ok": true`, "check", "--json")
 	p.term()
 
-	// The same works while the plane is stopped, with the file of the sink.
+	// Pruning also works while the plane is stopped, and with the audit sink's file as the copy.
 	must("begins with entry 6", "audit", "prune", "--before", "6", "--exported", sink)
 	must("", "check")
 	p.start()

@@ -82,7 +82,8 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 		t.Fatal(a)
 	}
 
-	// After a disk error, the file system is read-only, and the data must be saved.
+	// After a disk error, the file system becomes read-only. The operator must still be able to check the store and
+	// copy its data.
 	p.kill()
 	if err := syscall.Mount("", mount, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)

@@ -109,7 +109,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	}
 }
 
-// The plane sends at most 100 machines that match a name, and the number of the others.
+// The plane returns at most 100 of the machines that match a name, and says how many more there are.
 func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 	p := newPlane(t)
 	owner := p.owner()

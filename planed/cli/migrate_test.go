@@ -62,7 +62,8 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	wantExit(t, fault.Refused, "running planed cannot use", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 
-	// killDuring stops a move at a statement, requires a 503 from the plane, and kills planed migrate.
+	// killDuring pauses a migration when it sends the given SQL statement, checks that the plane answers 503, and
+	// then kills planed migrate.
 	killDuring := func(direction, statement string) {
 		reached, killed := make(chan struct{}), make(chan struct{})
 		reach := sync.OnceFunc(func() { close(reached) })
@@ -98,7 +99,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		status, _, _ := stays.post(wire.PathCheck, stays.secret, running)
 		return status == http.StatusOK
 	})
-	stays.rotated(2) // the next copy must have this change
+	stays.rotated(2) // the next migration must include this change
 	if out := p.migrate("--from", dsn); !strings.Contains(strings.Join(strings.Fields(out), " "), "machine 2 2") {
 		t.Error(out)
 	}
@@ -150,7 +151,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	}
 	proxy.Heal()
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
-	if os.Geteuid() == 0 { // root works in the directory of the service account
+	if os.Geteuid() == 0 { // run the commands as root on a directory that belongs to a service account
 		os.Chmod(filepath.Dir(filepath.Dir(p.dir)), 0o755)
 		os.Chmod(filepath.Dir(p.dir), 0o755)
 		filepath.WalkDir(p.dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, 65534, 65534) })

@@ -177,8 +177,8 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 }
 
-// In the backup, the stolen key is the only key of the only owner. The restore therefore cannot
-// remove it again.
+// The stolen key was removed after the backup was made. In the backup, it is the only key of the only owner, so the
+// restore cannot repeat the removal.
 func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	p := newPlane(t)
 	stolen := newKey(t)

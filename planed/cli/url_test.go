@@ -94,8 +94,8 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 	}
 }
 
-// After a restore, machines can have a higher version than the plane knows. They would refuse a lower
-// one.
+// After a restore, machines can have a higher statement version than the plane knows. The next statement must have an
+// even higher version, or these machines would refuse it.
 func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	p := newPlane(t, "--test-floor", "100ms", "--check-interval", "500ms")
 	key := newKey(t)

@@ -80,7 +80,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		t.Fatalf("%d roots are trusted", len(got.Trusted()))
 	}
 
-	// Before the root itself is written, there is no next root.
+	// Simulate a crash before the file of the next root is written. Only the old root must be trusted.
 	cut := copyDir(t, dir)
 	durable.Remove(filepath.Join(cut, nextRoot))
 	verifies(cut, old)

@@ -11,8 +11,8 @@ import (
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// An attacker tries codes as fast as allowed for a day. The number of codes that are looked up
-// within any hour must match the package comment.
+// For a day, an attacker tries codes as fast as allowed. The chance of a correct guess within any hour must not
+// exceed the figure in the package comment.
 func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 	const claimed = 7.5e-8
 	for _, pause := range []time.Duration{0, time.Millisecond, 7 * time.Second, 179 * time.Second, time.Hour - time.Nanosecond} {

@@ -181,8 +181,8 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 	judge(newValue, 2, false)
 }
 
-// An old deployment restores a file whose version number now belongs to another
-// value.
+// An old deployment restores a gate file that has a known version number, but not the token that the plane knows
+// under that number.
 func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 	g, p, _ := loaded(t)
 	s := rolling(t)
@@ -251,7 +251,8 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 	}
 }
 
-// If the current value is also refused, the plane is down and nothing is proven.
+// Prove must fail if the new token is refused too, because then the plane is down and the refusal of the old token
+// proves nothing.
 func TestProveFailsDuringOutage(t *testing.T) { // R26
 	g, _, _ := loaded(t)
 	g.Apply(rolling(t))

@@ -113,8 +113,8 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				}
 			},
 			"staged file lost": func(t *rapid.T) {
-				// A machine must not lose a secret that it has presented, because that request can
-				// still arrive.
+				// Lose the staged secret only if the machine has never presented it, because a delayed request with
+				// that secret could still arrive.
 				d, presented := m.next.Digest(), false
 				for _, l := range late {
 					presented = presented || l.by == d

@@ -208,7 +208,8 @@ func TestTombstoneDropsReportedData(t *testing.T) { // R23
 	}
 }
 
-// A machine that was silent before the jump stays absent.
+// A jump of the plane's clock changes no machine's presence: a present machine stays present, and an absent one stays
+// absent.
 func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 	p := Policy{Interval: 30 * time.Second}
 	for name, step := range map[string]time.Duration{

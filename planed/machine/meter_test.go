@@ -30,8 +30,8 @@ func TestMeterLimitsLastingRate(t *testing.T) {
 	}
 }
 
-// The readiness of the busiest honest machine changes before every check. A person also asks it
-// to rotate as often as possible, which is at every second check.
+// The test simulates the busiest honest machine. Its readiness changes before every check, and a person asks it to
+// rotate as often as possible, which is at every second check.
 func TestMeterNeverLimitsMachineThatKeepsTheFloor(t *testing.T) {
 	const gap = 10 * time.Second
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// BenchmarkMove measures how long a plane with 100,000 machines and as many audit entries answers 503.
+// BenchmarkMove measures how long a migration takes for a plane with 100,000 machines and as many audit entries. The
+// plane answers 503 for that time.
 func BenchmarkMove(b *testing.B) {
 	o := newPlane(b, 100000)
 	for b.Loop() {

@@ -120,7 +120,7 @@ func serving(t *testing.T, o Options, db pgtest.Database) (file, database bool) 
 var bothWays = []func(context.Context, Options) (*Report, error){ToPostgres, ToFile}
 
 func TestPlaneMovesThereAndBackUnchanged(t *testing.T) {
-	o := newPlane(t, 5500) // the machines span two groups
+	o := newPlane(t, 5500) // so many that copying the machines takes two transactions
 	newDatabase(t, &o)
 	want := describe(t, o.Dir)
 	for _, move := range bothWays {

@@ -143,7 +143,7 @@ func TestFlappingMachineIsReportedOnce(t *testing.T) {
 		p.set("web", absent|blocked)
 		p.expect(time.Hour, "web is absent")
 		p.locked(func() { delete(p.trouble, "web") })
-		p.expect(time.Hour) // a deleted machine has not returned
+		p.expect(time.Hour) // deleting an absent machine must not be reported as its return
 	})
 }
 
@@ -196,6 +196,6 @@ func TestFailedEventIsRetriedAndDelaysNoOther(t *testing.T) {
 		p.set("db", 0)
 		p.expect(12*time.Hour, "web is absent")
 		p.locked(func() { p.refuse = "" })
-		p.expect(24 * time.Hour) // the return of db was dropped
+		p.expect(24 * time.Hour) // the event that db has returned failed too often and was dropped
 	})
 }

@@ -80,8 +80,8 @@ func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 	report(t, o, done, wire.OrderCancelled) // the plane never handed out this order, so it ignores the report
 }
 
-// A machine that has lost its journal cannot decrypt the orders that it started before, so it
-// refuses them. For the plane, such an order is interrupted.
+// A machine that has lost its journal cannot decrypt the orders that it started earlier, so it refuses them. The
+// plane must record such an order as interrupted, not as refused.
 func TestStartedOrderIsNotRefused(t *testing.T) { // R38
 	o := example(1)
 	o.Claim(now)
@@ -124,8 +124,8 @@ func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 	}
 }
 
-// queue returns one entry for each string. A string such as "claimed a" or "alone" contains flags
-// and the letter of a lane.
+// queue returns one entry for each string. A string such as "claimed a" or "alone" contains flags, and optionally a
+// letter that names the order's workspace (its lane).
 func queue(words ...string) (all []Entry) {
 	for i, w := range words {
 		e := Entry{Number: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}

@@ -72,7 +72,8 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// want checks the presence of a machine on each plane, as one row and a list compute it.
+// want checks on each plane the presence of a machine whose last check was at the given time. It checks both
+// computations: the one for a single machine and the one for lists.
 func (w *world) want(last time.Time, want string) {
 	w.Helper()
 	for i, p := range w.planes {
@@ -200,7 +201,7 @@ func TestCutOffReplicaRevivesNoMachine(t *testing.T) {
 	w.want(last, wire.Absent)
 }
 
-// cutOff is a store that assumes an outage.
+// cutOff is a store that reports an outage from the time "since" until now.
 type cutOff struct {
 	*world
 	since time.Time

@@ -119,8 +119,8 @@ func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engi
 	return e
 }
 
-// Roll begins only when both planes accept the new value, and the old one is erased
-// only when both refuse it. A plane without recent reports does not count.
+// The step roll begins only when both planes accept the new value, and the old value is erased only when both refuse
+// it. A plane that has not reported recently is ignored.
 func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	now := t0
 	st := &shared{replicas: map[string]Replica{}, since: t0.Add(-time.Hour)}

@@ -58,9 +58,8 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 	}
 }
 
-// An abort gives the previous value a new version number, because machines never
-// accept a lower one. Machines that never changed to the new value already have the
-// right value.
+// An abort gives the previous value a new version number, because machines never accept a lower number. Machines that
+// never changed to the new value already have the right value.
 func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	s := begun(t, wire.StepRoll)
 	if _, err := s.Abort("person:dana", nil, t0); !errors.Is(err, ErrUnsigned) {

@@ -171,8 +171,8 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 	})
 }
 
-// Headers need much more memory than a silent connection, so fewer connections with long headers
-// may be open. They must not crowd out other clients.
+// A connection that sends long headers needs much more memory than a silent one, so the plane allows fewer of them.
+// They must not crowd out other clients.
 func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, dial := guardedServer(t, limits{first: time.Minute, active: time.Minute, idle: time.Hour}, http.HandlerFunc(ok))

@@ -82,7 +82,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	s.guard.most = 16
 	s.guard.mu.Unlock()
 	first := open()
-	scrape() // the plane accepts connections in order, so it has accepted the first one when this returns
+	scrape() // the plane accepts connections in order, so it has accepted `first` when scrape() returns
 	s.guard.round()
 	for range 16 {
 		open()

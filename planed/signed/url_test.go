@@ -162,7 +162,8 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 	}
 }
 
-// If the new URL is also refused, the plane is down and nothing is proven.
+// Prove must fail if the new URL is refused too, because then the plane is down and the refusal of the old URL proves
+// nothing.
 func TestProveFailsDuringOutage(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}

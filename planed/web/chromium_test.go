@@ -74,7 +74,8 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// click activates an element. It uses no position, which would be outdated while the screen changes.
+// click activates an element with the Enter key. A mouse click would need the element's position, which can be
+// outdated while the screen changes.
 func click(selector string) chromedp.Action[chromedp.Void] {
 	return chromedp.SendKeys(chromedp.CSS(selector), "\r")
 }

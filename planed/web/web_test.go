@@ -345,7 +345,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 			t.Errorf("%s: %d", name, a.StatusCode)
 		}
 		pages[a.body] = name
-		// Use the token of a valid link.
+		// The invalid link must also be refused with the form token from a valid link.
 		good := s.link("mo").Reveal()
 		if got := use(l, b.do("GET", "/web/sign-in?link="+good, nil).token(t)); got != 404 {
 			t.Errorf("%s: %d", name, got)
@@ -373,7 +373,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	}
 }
 
-// A lock also ends the person's links.
+// Locking a person also invalidates that person's sign-in links.
 func TestLockEndsBrowserSession(t *testing.T) { // R8
 	s := newSite(t)
 	b := s.browser()

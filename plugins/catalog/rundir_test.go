@@ -37,7 +37,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 	wg.Wait()
 }
 
-// Another account can create the base directory in /tmp before this one does.
+// Another account can create the base directory in /tmp first. Plugins must still be able to start.
 func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 	base := "/usr" // belongs to root
 	if os.Geteuid() == 0 {

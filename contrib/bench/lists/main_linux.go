@@ -113,7 +113,7 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 	report("planed serve, until it listens", time.Since(began), rssAnon(b.planePID), used(1))
 	key := filepath.Join(b.dir, "key")
 	if err := errors.Join(
-		os.Remove(plane.InviteFile), // a kept store does not know this invitation
+		os.Remove(plane.InviteFile), // a store from -keep does not know this invitation, so recover-owner creates a new one
 		quietly(b.command("planed", "recover-owner", "--data", b.data, "--owner", "dana")),
 		quietly(exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)),
 		quietly(b.command("fleet", "login", "https://"+addr, "--ca-pin", plane.CAPin, "--key", key, "--invite-file", plane.InviteFile)),

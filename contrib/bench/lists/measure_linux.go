@@ -69,7 +69,7 @@ func (b *bench) showAtOnce() error {
 	return nil
 }
 
-// deletions deletes one lot by its label and one by its names. Half of the machines have links.
+// deletions deletes one lot of machines by label, and another lot by name. Half of the machines have links.
 func (b *bench) deletions() error {
 	ctx := context.Background()
 	plane, err := operator.DirsOf(func(k string) string { return map[string]string{"HOME": b.dir}[k] }).OpenPlane("")
@@ -110,7 +110,7 @@ func (b *bench) deletions() error {
 	return nil
 }
 
-// measure reports the median time and the highest memory of a command that must print so many lines.
+// measure reports the median time and the peak memory of a command. The command must print the given number of lines.
 func (b *bench) measure(title string, rounds, lines int, program string, args ...string) error {
 	var times []time.Duration
 	used := b.watchCPU()
@@ -143,15 +143,15 @@ func median(times []time.Duration) time.Duration {
 }
 
 func report(title string, took time.Duration, memory int64, cpu string) {
-	size := "" // a short command ends before its memory is read
+	size := "" // stays empty if the command ended before its memory was measured
 	if memory > 0 {
 		size = fmt.Sprint(memory>>20, " MiB")
 	}
 	fmt.Printf("%-44s %8.3f s %9s  %s\n", title, took.Seconds(), size, cpu)
 }
 
-// watchCPU returns a function that describes the processor time of one round. On a busy computer,
-// this says more than the time on the clock.
+// watchCPU returns a function that describes the CPU time per round since the call of watchCPU. On a busy computer,
+// CPU time is more meaningful than wall-clock time.
 func (b *bench) watchCPU() func(rounds int) string {
 	seconds := func() (commands, plane float64) {
 		var ended syscall.Rusage

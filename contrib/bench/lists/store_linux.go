@@ -43,8 +43,9 @@ func fill(path string, n int) (err error) {
 	return err
 }
 
-// newMachine returns machine i of n. A rack has 100 machines and a lot has 10,000. Both are spread over
-// all names, which is the worst case for the index. One machine in 1,000 is blocked.
+// newMachine returns machine i of n. Each value of the label "rack" has 100 machines, and each value of "lot" has
+// 10,000. The machines of a rack or lot are spread over the whole range of names, which is the worst case for the
+// index. One machine in 1,000 is blocked.
 func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	key, at := secret.New("fm_").Digest(), time.Now().Add(-time.Hour)
 	r, events := machine.New(id, machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Credential: key,

@@ -118,8 +118,8 @@ func turnsApart(rounds int, before func() error, lines ...line) error {
 	return nil
 }
 
-// spread prints the median, the minimum and the 99th percentile of the measured times. With fewer than
-// 100 times, the last one is their maximum.
+// spread prints the median, the minimum and the 99th percentile of the measured times. With fewer than 100
+// measurements, the 99th percentile equals the maximum.
 func spread(name string, took []time.Duration) {
 	slices.Sort(took)
 	n := len(took)

@@ -250,8 +250,7 @@ func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	return cmd.Run()
 }
 
-// findHost finds a host by its address, or by its name if it belongs to a lab of this
-// command.
+// findHost finds a host by its address or by its name. A name matches only in labs that `lab up` started.
 func findHost(name string) (lab.HostInfo, error) {
 	labs, err := lab.List()
 	if err != nil {

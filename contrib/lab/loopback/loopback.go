@@ -39,7 +39,7 @@ type Server struct {
 	port    int
 	hostKey string
 	stdin   io.WriteCloser
-	done    chan struct{} // closed when the script keeper has ended
+	done    chan struct{} // closed when the `keeper` script has ended
 }
 
 // keeper is a script that starts sshd. It kills sshd and its sessions when standard input ends,

@@ -28,8 +28,8 @@ type manager struct{}
 
 func runtimeDir(f sdk.Facts) string { return fmt.Sprintf("/run/user/%d", f.UID) }
 
-// Detect runs no command, so the description lists none that may run before the
-// host key is confirmed.
+// Detect runs no command. The plugin's description therefore needs no list of commands that may run before the host
+// key is confirmed.
 func (manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	f, err := h.Facts(ctx)
 	if err != nil {
@@ -178,14 +178,15 @@ func (manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 	return r.Stdout, err
 }
 
-// Linger says whether the account's services survive its logout, and enables that.
+// Linger reports whether the account's services keep running after it logs out. If enable is true, Linger first tries
+// to turn that on.
 func (manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) (sdk.Linger, error) {
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return sdk.Linger{}, err
 	}
 	if enable {
-		// The result does not matter: the file below tells whether it worked.
+		// Ignore the exit code. The file that is checked below shows whether the command worked.
 		if _, err := h.Run(ctx, sdk.Command{Argv: []string{"loginctl", "enable-linger", s.User},
 			AsRoot: f.Privilege != sdk.PrivilegeNone}); err != nil {
 			return sdk.Linger{}, err

@@ -82,7 +82,7 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 }
 
 func (p *plane) start(ctx context.Context, interval string) error {
-	if interval == quick { // otherwise, the presence limit of the longer interval would still apply (R9)
+	if interval == quick { // make the plane forget the longer interval, or machines would stay present (R9)
 		os.Remove(p.dir + "/pace.json")
 	}
 	p.log = &bytes.Buffer{}

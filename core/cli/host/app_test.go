@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// withoutFunction returns the full names of the commands that cli leaves to fleet-host.
+// withoutFunction returns the full names of the commands that have no Run function. Package cli leaves them to
+// fleet-host.
 func withoutFunction(table []*command.Command, group string) []string {
 	var names []string
 	for _, c := range table {

@@ -57,7 +57,7 @@ func (k token) Sign(pub ssh.PublicKey, data []byte) (*ssh.Signature, error) {
 	return &ssh.Signature{Format: ssh.KeyAlgoSKED25519, Rest: rest, Blob: ed25519.Sign(k.private, append(append(app[:], rest...), msg[:]...))}, nil
 }
 
-// The security key signs only this code, and only after the plane requires a touch.
+// The security key signs only the code that is being approved, and only after the plane has asked for a touch.
 func TestApproveSignsRequiredTouch(t *testing.T) {
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

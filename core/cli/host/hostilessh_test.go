@@ -66,7 +66,7 @@ func serveHostileSSH(t *testing.T) (addr, fingerprint string) {
 	return l.Addr().String(), ssh.FingerprintSHA256(key.PublicKey())
 }
 
-// evilLine is on one line, because fleet shows only the last line of unexpected output.
+// evilLine is the constant evil as a single line, because fleet shows only the last line of unexpected output.
 var evilLine = strings.ReplaceAll(evil, "\n", "\r") + "\n"
 
 func answerEvil(ch ssh.NewChannel) {

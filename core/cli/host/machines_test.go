@@ -22,7 +22,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// listing starts a plane that only lists three machines. The first two have a link.
+// listing starts a fake plane that does nothing but list three machines. The first two have a link.
 func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit int), asked *[]string) {
 	t.Helper()
 	home := t.TempDir()

@@ -191,8 +191,8 @@ func TestCommandWithoutBeginGoesToFleetFront(t *testing.T) {
 	}
 }
 
-// fleet-front joins the session if it has started. Otherwise it starts the session with the same
-// ID.
+// The command may or may not have started. fleet-front then joins the session if it exists, and otherwise starts it
+// with the same ID.
 func TestCommandThatMayHaveStartedIsRejoined(t *testing.T) {
 	c := served(t, func(h *host) { io.Copy(io.Discard, h) }, func(a *attempt) { limit(int(a.socket), syscall.SO_RCVTIMEO, time.Millisecond) })
 	if c.done || !cmp.Equal(c.goOn, rejoined("0:0:0")) {
@@ -251,8 +251,8 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 	}
 }
 
-// If fleet-host ends, fleet-front needs to know how many bytes fleet has already read from standard
-// input.
+// fleet reads standard input only when fleet-host asks for it. If fleet-host ends, fleet tells fleet-front how many
+// bytes it has already read.
 func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	in, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
@@ -290,7 +290,7 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
 		t.Fatalf("%v, %q", c.done, c.goOn)
 	}
-	// fleet-front sends the input that the session has not received.
+	// fleet-front gets a file with the input, so that it can send the part that the session has not received.
 	kept := os.NewFile(uintptr(fd), "kept")
 	defer kept.Close()
 	if b, err := io.ReadAll(io.NewSectionReader(kept, 0, 100)); err != nil || string(b) != "input" {
@@ -385,8 +385,7 @@ func signalled(t *testing.T) *exec.Cmd {
 	return cmd
 }
 
-// fleet-host has possibly ended before it forwarded the last signal, so fleet-front sends that
-// signal again.
+// fleet-host may have ended before it forwarded the last signal, so fleet-front sends that signal again.
 func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 	if os.Getenv("QUICK_TEST_SIGNALLED") == "" { // use another process, because the signal would also reach the commands of other tests
 		if out, err := signalled(t).CombinedOutput(); err != nil {

@@ -251,7 +251,7 @@ func TestSignalsReachCommand(t *testing.T) {
 		if _, _, err := c.Begin(ctx, false); err != nil {
 			t.Error(err)
 		}
-		<-begun // the client sends its signals before this, and they must be kept until Notify
+		<-begun // the client has sent its signals by now; the server must keep them until Notify is called
 		defer c.Notify(got, syscall.SIGTERM)()
 		<-ctx.Done()
 		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxCollected+1)); err == nil || errors.Is(err, syscall.EPIPE) {

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/ssh"
 )
 
-// An older agentd refuses the first form of a command, and then gets an older form. Only the error
-// of the second attempt explains the failure.
+// If an older agentd refuses a command line, fleet retries with the older syntax, so standard error can contain two
+// errors. Only the second one explains the failure.
 func TestRemoteErrorReturnsLastError(t *testing.T) {
 	err := remoteError(&ssh.Result{Exit: 1, Stderr: `{"schema":"fleet.error/v1","error":{"code":"usage","message":"unknown flag","hint":"see --help","exit":2}}
 {"schema":"fleet.error/v1","error":{"code":"failure","message":"the service does not start","exit":1}}

@@ -53,7 +53,7 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	golden(t, "outputs-jsonl", out)
-	// A single machine has the same lines without a summary.
+	// For a single machine, the output has the same lines but no summary.
 	u.machines = u.machines[:1]
 	one, errOut, exit := u.run(t, "box-0 --jsonl")
 	if exit != 7 || errOut != "a notice\n" || one != strings.SplitAfter(out, `"exit":7,"error":null}`+"\n")[0] {

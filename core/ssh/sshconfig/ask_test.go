@@ -57,7 +57,7 @@ func TestErrorsOfSSHAreReported(t *testing.T) {
 	}
 }
 
-// A person sees a warning every time, also if the answer is cached.
+// A person sees ssh's warnings every time, even if the result of ssh -G comes from the cache.
 func TestWarningsAreShownWithCachedAnswers(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)

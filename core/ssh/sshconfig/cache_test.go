@@ -55,7 +55,7 @@ func (w *world) ask(dest string, f Flags) *Config {
 
 func cached(c *Config) bool { return c.Origin() == "from the cache" }
 
-// keep resolves dest twice. The second answer must come from the cache.
+// keep resolves dest twice. The second result must come from the cache.
 func (w *world) keep(dest string, f Flags) {
 	w.Helper()
 	w.ask(dest, f)
@@ -120,7 +120,7 @@ func (w *world) relink() {
 	}
 }
 
-// The file gets a mode that ssh refuses. The cached answer must not be used any more.
+// The configuration file gets a mode that ssh refuses. The cached result must no longer be used.
 func TestFileModeRefusedBySSHIsNotCached(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)
@@ -157,7 +157,7 @@ func TestCacheDependsOnArgumentsAndEnvironment(t *testing.T) {
 	}
 }
 
-// The files in testdata/cases say for many more configurations whether their answers are cached.
+// The files in testdata/cases cover many more configurations, and state for each whether its result is cached.
 func TestReasonsNotToCache(t *testing.T) {
 	needSSH(t)
 	for what, c := range map[string]struct {
@@ -181,7 +181,7 @@ func TestReasonsNotToCache(t *testing.T) {
 			w.write("config", c.config)
 			if what == "the networks" || strings.Contains(c.config, "/dev/zero") {
 				if v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.key != "" || !strings.Contains(v.why, c.words) {
-					t.Errorf("%s, want %q", v.why, c.words) // do not run ssh here, because not every ssh accepts this line
+					t.Errorf("%s, want %q", v.why, c.words) // these cases do not run ssh, because not every ssh accepts their configuration
 				}
 				return
 			}
@@ -213,7 +213,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	w.write("config", "Include later\nMatch host gate exec true\n")
 	f := Flags{ConfigFile: filepath.Join(w.home, "config")}
 	ssh := mustSSH(t)
-	w.ask("box", f) // now the defaults are cached
+	w.ask("box", f) // this caches ssh's defaults
 	read := func() *inputs { return w.r.readInputs(ssh, "box", f) }
 	before := read()
 	if before.key == "" {
@@ -318,7 +318,7 @@ func TestInvalidCacheFilesAreIgnored(t *testing.T) {
 	if _, ok := c.get("k"); ok {
 		t.Error("the cache returned an altered answer")
 	}
-	// A complete answer is ignored if its file has the name of another cache key.
+	// A valid cache file is ignored if it is stored under the name of another cache key.
 	if err := os.WriteFile(filepath.Join(c.dir, "other"), whole, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -31,9 +31,9 @@ func needSSH(t testing.TB) {
 //
 //   - args and arg: the command line after ssh
 //   - env: a variable
-//   - want: a line of the answer, where * matches anything
+//   - want: a line of the result of ssh -G, where * matches anything
 //   - fail: a part of the error
-//   - kept: whether the answer can be cached (yes or no)
+//   - kept: whether the result can be cached (yes or no)
 //
 // The files are written to a new directory, which is also HOME. @WORK@ stands for that
 // directory, and @HOME@ and @USER@ for the account's home directory and name.
@@ -279,8 +279,8 @@ func inDocument(doc map[string]any, want string) bool {
 	return fits(doc[keyword])
 }
 
-// compareKept checks that the answer is cached if the case allows it, and only then. The cached
-// answer must be the same as the first one.
+// compareKept checks that the result of ssh -G is cached if and only if the case allows it. The cached result must
+// equal the first one.
 func (c *configCase) compareKept(t *testing.T, r Resolver, dest string, flags Flags, first *Config) {
 	t.Helper()
 	var again *Config
@@ -298,8 +298,8 @@ func (c *configCase) compareKept(t *testing.T, r Resolver, dest string, flags Fl
 	}
 }
 
-// used returns the fields to compare. It leaves out LogLevel and UpdateHostKeys, which have no
-// effect in fleet. Only answers that are shown to a person contain the configured LogLevel.
+// used returns the fields to compare. It leaves out LogLevel and UpdateHostKeys, which have no effect in fleet. A
+// result contains the configured LogLevel only if it was resolved for display.
 func used(c *Config) []Line {
 	return slices.DeleteFunc(c.Fields(), func(l Line) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
 }

@@ -72,8 +72,8 @@ func (e *edits) edit() string {
 // steps is the number of changes for each seed.
 const steps = 100
 
-// compareAfterEdits compares the answers with those of the real ssh after each change. It returns how
-// many answers came from the cache.
+// compareAfterEdits compares fleet's configuration with the result of the real ssh -G after each change. It returns
+// how often the configuration came from the cache.
 func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 	ssh := mustSSH(t)
 	w := newWorld(t)
@@ -110,7 +110,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 	return fromCache
 }
 
-// After each change of a file or a variable, fleet must give the same answer as the real ssh.
+// After each change of a file or a variable, fleet must resolve the same configuration as the real ssh.
 func TestCachedAnswersAgreeWithSSHAfterEdits(t *testing.T) {
 	for _, seed := range []uint64{0, 4} {
 		if n := compareAfterEdits(t, seed); n < steps/2 {

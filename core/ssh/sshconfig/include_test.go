@@ -50,8 +50,7 @@ func TestProgramsOfCountsExec(t *testing.T) {
 	}
 }
 
-// If a line contains a variable, an Include or the program of a Match, no other text in the line
-// can hide that from fleet.
+// fleet must notice a variable, an Include or a Match exec in a line, whatever text follows it.
 func FuzzLine(f *testing.F) {
 	for _, s := range []string{"Include a b", `Include "a b"`, "Match exec x", `"Match" exec x`, "=Include x", "# Include", "IdentityFile ${X}", `Ma"tch" all`, "User ~x"} {
 		f.Add(s)

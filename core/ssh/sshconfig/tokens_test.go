@@ -75,7 +75,7 @@ func TestIdentityAgentIsExpanded(t *testing.T) {
 	}
 }
 
-// OpenSSH before 9.6 does not support %j, and %C does not include it.
+// OpenSSH before 9.6 does not support %j, and leaves the jump host out of the hash %C.
 func TestJumpTokenByVersionOfSSH(t *testing.T) {
 	p := testExpander()
 	with, err := p.file("%C")
@@ -174,7 +174,7 @@ func FuzzTokens(f *testing.F) {
 		if err == nil && !strings.ContainsAny(s, "%$~") && got != s {
 			t.Fatalf("%q became %q", s, got)
 		}
-		// A value with escaped percent signs and dollars stays the same.
+		// Expansion restores escaped percent signs, and leaves a dollar sign alone if no brace follows it.
 		plain := strings.NewReplacer("%", "%%", "${", "$ {").Replace(s)
 		want := strings.ReplaceAll(s, "${", "$ {")
 		if got, err := p.expand(plain, tokensCommon, true); err != nil || got != want {

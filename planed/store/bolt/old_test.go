@@ -174,8 +174,8 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 	}
 }
 
-// Only a removal of audit entries changes the format, so that the released planed can
-// open every other store.
+// The released planed cannot open a store with a newer format. The format is therefore raised only when audit entries
+// are removed.
 func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	for _, want := range []int{format, formatPruned, formatPruned} {

@@ -110,8 +110,9 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 	})
 }
 
-// The plane limits how many orders persons submit, so a machine can run many short ones within a
-// short time. The requests of a machine that change no order are limited.
+// Requests that change an order do not count toward a machine's rate limit, because the plane already limits how many
+// orders people submit. A machine can therefore run many short orders quickly. Its requests that change no order are
+// limited.
 func TestMachineRunsManyShortOrders(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Now: func() time.Time { return storetest.Base }})
 	b := orderedBox(t, s, storetest.Base)

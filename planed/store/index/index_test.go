@@ -18,7 +18,7 @@ var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
-// seldom returns the zero value most of the time.
+// seldom returns one of the given values in one of six calls on average, and otherwise the zero value.
 func seldom[T any](r *rand.Rand, from ...T) (v T) {
 	if r.IntN(6) == 0 {
 		return pick(r, from...)

@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
-// FuzzPackedHotKeepsEveryField also fails for a new field of Hot that is not packed.
+// FuzzPackedHotKeepsEveryField checks that a Hot survives packing and unpacking. It also fails if Hot gets a new
+// field that is not packed.
 func FuzzPackedHotKeepsEveryField(f *testing.F) {
 	var zero Hot
-	const twice = 1 // Hot.two
+	const twice = 1 // the size of Hot.two, which is in both the summary and the pulse
 	if got, want := len(zero.Summary())+len(zero.Pulse()), binary.Size(zero)-binary.Size(zero.Orders)+twice; got != want {
 		f.Fatalf("%d bytes are packed, want %d", got, want)
 	}

@@ -166,7 +166,8 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	b.want(t, s, identity.Current)
 	outage(time.Hour)
 	want(wire.Present)
-	// The plane runs for less than one interval, so the machine may not have had its turn.
+	// Between two outages, the plane runs for less than one interval. The machine's next check may not have been due
+	// in that time, so the machine stays present.
 	clock.Advance(3 * time.Minute)
 	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now())))
 	outage(time.Hour)

@@ -10,7 +10,7 @@ import (
 
 const someDSN = "postgres://fleet:S3kret@127.0.0.1:1/fleet"
 
-// dsnFiles maps the content of a file to a part of its error.
+// dsnFiles maps the content of a DSN file to a part of the expected error.
 var dsnFiles = map[string]string{
 	"\ufeff# the plane\r\n" + someDSN + "\r\n":   "<nil>",
 	"host=127.0.0.1 user=fleet password=S3kret":  "<nil>",

@@ -183,7 +183,7 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 			t.Errorf("standing %v, %v, want %v", got, err, want)
 		}
 	}
-	ask(b.ID, b.Secret, identity.Current) // the first use proves that the machine has the credential
+	ask(b.ID, b.Secret, identity.Current) // the first use marks the credential as proven
 	if r, err := s.Machine(t.Context(), b.ID); err != nil || !r.Credential.Proven {
 		t.Errorf("%+v, %v", r, err)
 	}

@@ -336,7 +336,7 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 	if _, err := s.Principal(ctx, mo.Digest(), Base); err != nil {
 		t.Error("a member was locked:", err)
 	}
-	l, _ := login("SHA256:d", inv, Base) // the thief removed this key
+	l, _ := login("SHA256:d", inv, Base) // the recovery invitation must restore the key that the thief removed
 	if who, err := s.Login(ctx, l); err != nil || who.Role != wire.RoleOwner {
 		t.Error(who, err)
 	}

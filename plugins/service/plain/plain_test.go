@@ -83,7 +83,8 @@ func untilReady(t *testing.T, w *world.World) sdk.Status {
 	})
 }
 
-// readyAndIdle ends the script of an agent. It writes the file that untilReady waits for.
+// readyAndIdle is the last part of a fake agent's script. It writes the file that untilReady waits for, and then
+// sleeps forever.
 const readyAndIdle = `echo >>"$(dirname "$0")/runs"
 while :; do sleep 0.1; done
 `
