@@ -254,7 +254,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			checks.stop(a.Log, next.reason)
 			checks = nil
 			if next.reason == wire.ReasonPerson && !next.signal && a.staysWhenStopped() {
-				a.Log.Info("stopped; the process keeps running and sends nothing, because the service manager would start it again")
+				a.Log.Info("stopped and sending nothing; the process does not exit, because the service manager would restart it")
 				continue
 			}
 			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !latch.Stop(a.Dirs).Present() {

@@ -27,7 +27,7 @@ func Main(args []string, std command.IO, version string) int {
 // App describes the commands of agentd.
 func App(version string) *command.App {
 	return &command.App{
-		Name: "agentd", Summary: "connect this machine to its plane, and serve people who work on it", Version: version, Examples: examples,
+		Name: "agentd", Summary: "connect this machine to its plane, and let people run commands on it", Version: version, Examples: examples,
 		Flags: []ufcli.Flag{
 			&ufcli.StringFlag{Name: "data", Usage: "the agent's data `DIR`"},
 			&ufcli.StringFlag{Name: "runtime", Usage: "the `DIR` of the agent's sockets"},

@@ -68,5 +68,5 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 		return true, nil
 	}
 	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but another root certificate", machine).
-		WithHint("if the plane was set up anew, run the same command with --replace")
+		WithHint("if the plane was set up again from scratch, run the same command with --replace")
 }

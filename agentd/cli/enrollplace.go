@@ -65,5 +65,5 @@ func (e *enrolling) refuseSecond(f place.Facts) error {
 	}
 	agentd := command.Quote(filepath.Join(other.Data, place.CurrentLink, artifact.Agent))
 	return fault.New(fault.Refused, "other_scope", "this account already has an agent in %s scope, in %s", f.Scope, other.Data).
-		WithHint("to update that agent, run %s update BUNDLE; to enroll anew, uninstall that agent first", agentd)
+		WithHint("to update that agent, run %s update BUNDLE; to enroll a new one, uninstall that agent first", agentd)
 }

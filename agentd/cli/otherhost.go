@@ -55,6 +55,6 @@ func requireThisHost(c *command.Call, data string) error {
 }
 
 func errOtherHost(data string) *fault.Error {
-	return fault.New(fault.Failure, "other_host", "the installation in %s belongs to another host that shares this home", data).
+	return fault.New(fault.Failure, "other_host", "the installation in %s belongs to another host that shares this home directory", data).
 		WithHint("if this host replaces the other one, run here: %s start --adopt", command.Quote(filepath.Join(data, place.CurrentLink, "agentd")))
 }

@@ -24,7 +24,7 @@ func proxyCommand() *command.Command {
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, store it, and use it at once",
 				Flags: append(proxyflag.With(command.JSONFlags(false)), proxyflag.Force()), Run: inDirs(setProxy)},
-			{Name: "detect", Summary: "store the proxy of this login, unless a person chose another setting", Run: inDirs(detectProxy)},
+			{Name: "detect", Summary: "store the proxy from this login's environment, unless a person chose another setting", Run: inDirs(detectProxy)},
 		}}
 }
 
@@ -109,7 +109,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 	case p.asked || ctx.Err() != nil:
 		return err
 	default:
-		notef("HTTPS_PROXY of the login is ignored: %s", err)
+		notef("ignoring HTTPS_PROXY from the login environment: %s", err)
 		if p.stored == nil {
 			// The service may inherit the same unusable HTTPS_PROXY, so store an explicit "no proxy" setting.
 			// If a direct connection fails too, the first check reports the error.

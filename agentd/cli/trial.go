@@ -67,14 +67,14 @@ func oversee(d place.Dirs, t agent.Trial, log hclog.Logger) []int {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		log.Warn("cannot start the overseer of the new version", "error", err)
+		log.Warn("cannot start the process that monitors the new version", "error", err)
 		return nil
 	}
 	cmd := exec.Command(self, "oversee", t.Artifact, "--within", t.Within.String(),
 		"--process", strconv.Itoa(os.Getpid()), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
-		log.Warn("cannot start the overseer of the new version", "error", err)
+		log.Warn("cannot start the process that monitors the new version", "error", err)
 		return nil
 	}
 	return []int{cmd.Process.Pid}

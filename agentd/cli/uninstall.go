@@ -63,8 +63,8 @@ and is removed after that.`,
 }
 
 func finishUninstallCommand() *command.Command {
-	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "uninstall after the plane has learned the end of this order",
-		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "end the drain if the uninstall fails"}},
+	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "uninstall after the end of the calling order has been reported to the plane",
+		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "accept new sessions again if the uninstall fails"}},
 		Run:   inInstallation(finishUninstall)}
 }
 

@@ -363,7 +363,7 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 	// An install may have replaced plane.json or removed a signer while the new configuration was being tested,
 	// so verify both again.
 	if now, err := s.decodePlane(PlaneFile); err != nil || *now != held {
-		return errors.New("the configuration changed during the trial")
+		return errors.New("the stored configuration changed while the new one was being tested")
 	}
 	next, err := s.apply(held, m)
 	if err != nil {

@@ -145,7 +145,7 @@ func (b *Bundle) intact(dir string) error {
 	}
 	have, err := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	if err == nil && artifact.ID(have) != b.ID {
-		err = errors.New("the directory contains another manifest")
+		err = errors.New("the directory contains a different manifest")
 	}
 	return err
 }

@@ -87,7 +87,7 @@ func Foreign(data string) (bool, error) {
 	// The other host that seems to hold the lock may be this host under its former hostname. Return an error,
 	// so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
-		return false, fmt.Errorf("the host %s has the same machine ID and has locked %s", rival, data)
+		return false, fmt.Errorf("the host %s has the same OS machine ID as this host and has locked %s", rival, data)
 	}
 	return false, nil
 }

@@ -90,7 +90,7 @@ func listen(address string) (net.Listener, error) {
 	}
 	// Other accounts could replace the socket in a world-writable directory that lacks the sticky bit.
 	if dir, err := os.Stat(filepath.Dir(address)); err == nil && dir.Mode()&0o002 != 0 && dir.Mode()&fs.ModeSticky == 0 {
-		return nil, errors.New("everybody can write to its directory, which lacks the sticky bit")
+		return nil, errors.New("the socket's directory is world-writable and lacks the sticky bit")
 	}
 	if st, err := os.Lstat(address); err == nil {
 		if st.Mode().Type() != fs.ModeSocket {

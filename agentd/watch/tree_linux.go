@@ -240,7 +240,7 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 }
 
 // errTwoPaths means that a directory is already watched under another path.
-var errTwoPaths = errors.New("the directory has two paths")
+var errTwoPaths = errors.New("the directory is already watched under another path")
 
 // takeOver handles a directory that is already watched under another path, by the node `owner`. If that path
 // is stale, the directory was moved and the notice is still queued, so takeOver removes the old watch. If both

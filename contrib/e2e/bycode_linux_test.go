@@ -119,8 +119,8 @@ func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
 		t.Errorf("want the command that approves the code, got %s", a.screen.String())
 	}
 	r := w.run("fleet", "approve", code, "--name", "box", "--label", "env=prod", "--yes")
-	if r.exit != 0 || !strings.Contains(r.err, "account   dana") || !strings.Contains(r.err, "nobody has vouched") {
-		t.Fatalf("want the account and a warning that nobody has vouched for the machine, got %s", r)
+	if r.exit != 0 || !strings.Contains(r.err, "account   dana") || !strings.Contains(r.err, "none of it is verified") {
+		t.Fatalf("want the account and a warning that the facts are not verified, got %s", r)
 	}
 	if exit := <-a.exit; exit != 0 {
 		t.Fatalf("want exit 0 after the approval, got %d: %s", exit, a.screen.String())

@@ -19,7 +19,7 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.sh(h, "dana", "echo 'export XDG_DATA_HOME=$HOME/data' >~/.bashrc")
 	w.must("fleet", install...)
 	w.sh(h, "dana", "rm ~/.bashrc && ls ~/data/fleet-agent")
-	w.fails(0, "the link now leads to", "install", "dana@"+h.Addr()+":22", "-i", w.lab.KeyPath())
+	w.fails(0, "the link now points to", "install", "dana@"+h.Addr()+":22", "-i", w.lab.KeyPath())
 	w.hasMachines(1)
 
 	// Without the file "installation", fleet finds no installation at the link's destination. The agent still runs,

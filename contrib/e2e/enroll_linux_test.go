@@ -113,8 +113,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.fails(5, "no machine waits", "approve", first.Code, "--yes")
 	r := w.run("fleet", "approve", doc.Code, "--yes", "--name", "box", "--label", "env=prod")
-	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "nobody has vouched") || !strings.Contains(r.err, "account   dana") {
-		t.Fatalf("want exit 0, the account and a warning that nobody has vouched for the machine, got %s", r)
+	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "none of it is verified") || !strings.Contains(r.err, "account   dana") {
+		t.Fatalf("want exit 0, the account and a warning that the facts are not verified, got %s", r)
 	}
 	if err := <-e.done; err != nil {
 		t.Fatalf("want a successful enroll, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))

@@ -175,7 +175,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	if err := c.Wait(); c.ProcessState.ExitCode() != 141 {
 		t.Errorf("a shell whose output nobody reads: %v: %s", err, screen.String())
 	}
-	w.screen(&screen, "nobody reads the output; the session goes on")
+	w.screen(&screen, "the output pipe was closed; the session goes on")
 	restored("a broken pipe")
 	for line := range strings.Lines(w.must("fleet", "sessions", "box", "--jsonl")) {
 		if _, id, ok := strings.Cut(line, `"id":"`); ok && strings.Contains(line, `"running"`) {

@@ -34,7 +34,7 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	// If the plane is not reachable through the proxy from the login environment, the install ignores that proxy and
 	// succeeds.
 	root.types("echo https_proxy="+plain.Address+" >/etc/environment && systemctl restart user@$(id -u dana)", 0, "")
-	prints("HTTPS_PROXY of the login is ignored", "", w.installArgs(h, "dana", "box")...)
+	prints("ignoring HTTPS_PROXY from the login environment", "", w.installArgs(h, "dana", "box")...)
 	if w.show("box").Agent.Proxy {
 		t.Error("the machine reports a proxy, but connects directly")
 	}

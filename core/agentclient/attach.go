@@ -409,7 +409,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 			WithHint("to see all output that still exists, run fleet attach without --from")}
 	}
 	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
-		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session has not received all input")}
+		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
 	}
 	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
 		f.replay = &replay{}

@@ -29,7 +29,7 @@ verified it up to these entries before, or never.
 
 A plane that was restored from a backup has lost its latest entries. If you know that
 this is the reason, --reset accepts the chain as it is now.`,
-			Flags: append(command.JSONFlags(true), &ufcli.BoolFlag{Name: "reset", Usage: "ignore what was verified before"}),
+			Flags: append(command.JSONFlags(true), &ufcli.BoolFlag{Name: "reset", Usage: "ignore the result of the previous verification"}),
 			Run:   auditVerify}}}
 }
 
@@ -105,7 +105,7 @@ func auditVerify(ctx context.Context, c *command.Call) error {
 	}
 	before := "first verification on this computer"
 	if known.Seq > 0 {
-		before = fmt.Sprintf("it contains entry %d, the last one verified before", known.Seq)
+		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", known.Seq)
 	}
 	if n := chain.removed.Seq; n > 0 {
 		before += fmt.Sprintf("; the plane's operator removed the entries up to %d", n)

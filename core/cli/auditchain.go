@@ -44,7 +44,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 		return auditBroken("entry %d was changed", e.Seq)
 	}
 	if e.Seq == c.known.Seq && e.Hash != c.known.Hash {
-		return auditBroken("entry %d is not the one that was verified before", e.Seq)
+		return auditBroken("entry %d has changed since the previous verification", e.Seq)
 	}
 	if e.Action == wire.ActionAuditPrune {
 		through, err := strconv.ParseUint(e.Detail["through"], 10, 64)
@@ -68,7 +68,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 	case c.known.Seq == 0 || c.known.Seq > c.removed.Seq || c.known == c.removed:
 		return nil
 	case c.known.Seq == c.removed.Seq:
-		return auditBroken("entry %d is not the one that was verified before", c.known.Seq)
+		return auditBroken("entry %d has changed since the previous verification", c.known.Seq)
 	}
 	return fault.New(fault.Failure, "audit_pruned", "the plane's operator removed the audit entries up to %d, but this computer has verified them only up to %d", c.removed.Seq, c.known.Seq).
 		WithHint("ask the operator for the exported file if you need these entries, and accept the log with fleet audit verify --reset")
@@ -81,7 +81,7 @@ func (c *auditChain) end(head wire.AuditHead) error {
 	}
 	switch {
 	case c.head.Seq < c.known.Seq:
-		return auditBroken("it ends at entry %d, but entry %d was verified before", c.head.Seq, c.known.Seq)
+		return auditBroken("it ends at entry %d, but the previous verification reached entry %d", c.head.Seq, c.known.Seq)
 	case head.Seq == c.head.Seq && head.Seq > 0 && head.Hash != c.head.Hash:
 		return auditBroken("the last entry (%d) does not have the hash that the plane reports for it", head.Seq)
 	case head.Seq != c.head.Seq:

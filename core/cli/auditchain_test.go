@@ -40,13 +40,13 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 		"pruned, first verification":              {log[3:], wire.AuditHead{}, ""},
 		"pruned after what was verified":          {log[3:], headOf(log[4]), ""},
 		"pruned up to what was verified":          {log[3:], headOf(log[2]), ""},
-		"pruned up to another entry":              {log[3:], forged, "not the one that was verified before"},
+		"pruned up to another entry":              {log[3:], forged, "has changed since the previous verification"},
 		"pruned beyond what was verified":         {log[3:], headOf(log[1]), "verified them only up to 2"},
 		"pruned only in part":                     {log[2:], headOf(log[4]), ""},
 		"pruned more than recorded":               {log[4:], headOf(log[5]), "no entry records"},
 		"pruned without a record":                 {silent[3:], headOf(log[4]), "no entry records"},
 		"shortened":                               {log[:4], headOf(log[5]), "it ends at entry 4"},
-		"replaced after what was verified before": {other, headOf(log[7]), "not the one that was verified before"},
+		"replaced after what was verified before": {other, headOf(log[7]), "has changed since the previous verification"},
 		"with a gap":                              {append(append([]wire.AuditEntry(nil), log[:2]...), log[3:]...), wire.AuditHead{}, "found entry 4 instead of entry 3"},
 	} {
 		chain := auditChain{known: c.known}

@@ -134,7 +134,7 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 		}
 		for _, name := range append(c.StringSlice("env-file"), c.String("token-file")) {
 			if name != "" && !sameEverywhere(c.File(name)) {
-				return errors.New("only the other process can read " + name)
+				return errors.New("only the client process can read " + name)
 			}
 		}
 		if cmd.Args != "" && cmd.Args != lsArgs && len(c.Args) == 0 {

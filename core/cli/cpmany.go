@@ -91,7 +91,7 @@ func copyArguments(c *command.Call, selector bool) (sources []copyPlace, dst cop
 		path, ok := strings.CutPrefix(dst.word, ":")
 		if !ok {
 			return nil, dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
-				WithHint("write %s for this path on each selected machine", command.Quote(":"+dst.path))
+				WithHint("to copy to this path on each selected machine, use %s", command.Quote(":"+dst.path))
 		}
 		dst.machine, dst.path = selectedMachine, path
 	}

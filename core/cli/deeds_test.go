@@ -37,8 +37,8 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 		"removed":   {func(p *fakePlane) { p.audit = slices.Delete(p.audit, 1, 2) }, "found entry 3 instead of entry 2"},
 		"swapped":   {func(p *fakePlane) { p.audit[1], p.audit[2] = p.audit[2], p.audit[1] }, "found entry 3 instead of entry 2"},
 		"beheaded":  {func(p *fakePlane) { p.audit = p.audit[1:] }, "no entry records that earlier ones were removed"},
-		"shortened": {func(p *fakePlane) { p.audit = p.audit[:2] }, "it ends at entry 2, but entry 3 was verified before"},
-		"emptied":   {func(p *fakePlane) { p.audit = nil }, "it ends at entry 0, but entry 3 was verified before"},
+		"shortened": {func(p *fakePlane) { p.audit = p.audit[:2] }, "it ends at entry 2, but the previous verification reached entry 3"},
+		"emptied":   {func(p *fakePlane) { p.audit = nil }, "it ends at entry 0, but the previous verification reached entry 3"},
 		"forged anew": {func(p *fakePlane) {
 			prev := p.audit[0].Prev
 			for i := range p.audit {
@@ -46,7 +46,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 				p.audit[i] = seal(p.audit[i])
 				prev = p.audit[i].Hash
 			}
-		}, "entry 3 is not the one that was verified before"},
+		}, "entry 3 has changed since the previous verification"},
 		"another head": {func(p *fakePlane) { p.head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)} }, "the plane says that the last entry is 4, but the last entry that it sent is 3"},
 		"no prev":      {func(p *fakePlane) { p.audit[2].Prev = "zz" }, "entry 3 does not contain the hash of the entry before it"},
 	} {

@@ -52,7 +52,7 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
 			&ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage},
 			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
-			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "continue `SESSION@OFFSET`, which this command started"},
+			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "reattach at `SESSION@OFFSET` to a session that this command has already started"},
 		), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			spec := spec
@@ -368,7 +368,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 		modes.reset()
 	}
 	if unread(err) {
-		c.Notef("fleet: %s: nobody reads the output; the session goes on", t.Name())
+		c.Notef("fleet: %s: the output pipe was closed; the session goes on", t.Name())
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	}
 	switch cause := context.Cause(ctx); {

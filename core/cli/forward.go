@@ -26,7 +26,7 @@ import (
 
 func forwardCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "forward", Group: groupReach, Args: "MACHINE [[BIND:]PORT:]TARGET…",
-		Summary: "forward a local port to a machine, or the other way",
+		Summary: "forward a local port to a machine, or a machine's port to this computer",
 		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
 machine, or agent. PORT is the local port. 0 means any free port, which fleet prints. Without
 PORT, both ports are the same. BIND is a local loopback address, by default 127.0.0.1. Every

@@ -182,7 +182,7 @@ func showUploaded(ctx context.Context, o *fanout.One, p *planeclient.Client) (fa
 	}
 	o.Notef("uploaded at %s", log.UploadedAt)
 	if m.Requests.Logs != nil {
-		o.Notef("a newer request is open; %s", whenAnswered(m))
+		o.Notef("a request for a newer log is pending; %s", whenAnswered(m))
 	}
 	if o.IsSet("n") {
 		return printLog(o, log, o.Int("n"))

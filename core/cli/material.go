@@ -259,7 +259,7 @@ func drill(ctx context.Context, c *command.Call, p *planeclient.Client) error {
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case n > 0:
-		return fault.New(fault.Partial, "stragglers", "%s did not take part: %s", many(n, "caller", "callers"), names(r.Missed)).
+		return fault.New(fault.Partial, "stragglers", "%s did not take part in the drill: %s", many(n, "caller", "callers"), names(r.Missed)).
 			WithHint("a real rotation waits for them, unless --leave names them")
 	}
 	return nil
@@ -420,7 +420,7 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		w.Printf("waiting for %s\n", r.Waiting)
 	}
 	if r.ProvedAt != nil {
-		w.Printf("the plane refused the old version in a test at %s\n", r.ProvedAt)
+		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt)
 	}
 	showStragglers(w, "straggler", r.Stragglers)
 	showStragglers(w, "missed", r.Missed)

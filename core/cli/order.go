@@ -22,7 +22,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-const groupOrders = "Work for machines that are away"
+const groupOrders = "Work for offline or unreachable machines"
 
 // OrderSpec tells package fanout how fleet order submit selects machines.
 var OrderSpec = fanout.Spec{Does: "submit the order", Cheap: true}

@@ -95,7 +95,7 @@ func orderRemedy(o wire.OrderRecord) string {
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
-			"without SSH: run agentd id --audience on the machine, and then run this on your computer: fleet host audience " + name + " VALUE"
+			"without SSH: run agentd id --audience on the machine, and then pass its output as VALUE on your computer: fleet host audience " + name + " VALUE"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}

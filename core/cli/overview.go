@@ -17,7 +17,7 @@ import (
 )
 
 func overviewCommand() *command.Command {
-	return &command.Command{Name: "overview", Group: groupMachine, Summary: "say what needs somebody now",
+	return &command.Command{Name: "overview", Group: groupMachine, Summary: "show what needs attention now",
 		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
 checked, the orders that failed within a day, and the machines that a rotation waits for.
 A silent machine is absent although its agent did not say that it stops.
@@ -76,7 +76,7 @@ func overview(ctx context.Context, c *command.Call) error {
 	return onPlane(c, func(p *planeclient.Client) error {
 		doc, err := p.Overview(ctx)
 		if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
-			c.Notef("this plane is older than fleet, so orders and rotations are not counted")
+			c.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
 			doc, err = overviewOfList(ctx, p)
 		}
 		return c.Show(doc, err, func() error {

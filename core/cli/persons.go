@@ -78,7 +78,7 @@ func personAdd(ctx context.Context, c *command.Call) error {
 	if err := handOut(c, a.Invitation); err != nil {
 		return err
 	}
-	c.Notef("until %[3]s, %[1]s can log in as %[2]s with:", a.Name, a.Role, a.ExpiresAt)
+	c.Notef("until %[3]s, %[1]s can log in (role: %[2]s) with:", a.Name, a.Role, a.ExpiresAt)
 	c.Notef("  fleet login %s%s --invite-file %s", p.URL(), pinFlag(p.RootsPEM()), command.Quote(c.String("out")))
 	return nil
 }
@@ -183,7 +183,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 			used = "last used " + k.LastUsed.String()
 		}
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
-			used += ", can sign changes from " + k.VouchesAt.String()
+			used += ", can sign changes starting at " + k.VouchesAt.String()
 		}
 		line("key", "%s %s, %s", clean(k.Type), clean(k.Fingerprint), used)
 	}
@@ -238,7 +238,7 @@ func sayChanged(c *command.Call, did wire.PersonChanged) error {
 		c.Notef("%d more machines accept orders that were signed with these keys; fleet signers ls lists the keys of a machine", did.MoreSignerOn)
 	}
 	if did.Machines > 0 {
-		c.Notef("machines that they still own: %d; fleet transfer gives them to somebody else", did.Machines)
+		c.Notef("machines that this person still owns: %d; fleet transfer gives the machines to somebody else", did.Machines)
 	}
 	return nil
 }
@@ -343,7 +343,7 @@ replaces them with fleet signers. A member can transfer their own machines, and 
 can transfer all machines. The plane cancels orders that wait for a machine, unless you add
 --keep-orders.`,
 		Flags: append(append(command.JSONFlags(true), &ufcli.StringFlag{Name: "to", Usage: "`PERSON` who becomes the owner"},
-			&ufcli.BoolFlag{Name: "keep-orders", Usage: "keep the orders that wait for the machines"}), spec.Flags()...),
+			&ufcli.BoolFlag{Name: "keep-orders", Usage: "do not cancel the waiting orders of the machines"}), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
 			if err != nil {

@@ -107,7 +107,7 @@ func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 		func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, o.ID) })
 	switch {
 	case err == nil && o.String("kind") != "" && m.Credential.Kind != o.String("kind"):
-		return failed, fault.New(fault.Failure, wire.CodeConflict, "another request replaced this one: %s has a credential of kind %s",
+		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s has a credential of kind %s",
 			shown(m.Name, m.ID), m.Credential.Kind)
 	case err == nil:
 		return rotated(m, ""), nil

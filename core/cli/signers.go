@@ -29,7 +29,7 @@ or root certificate of the plane (fleet rotate url, fleet rotate ca), unless it 
 				Help: "Use --orders-only for the key of a script or a CI system."},
 			{Name: "rm", Args: "MACHINE…|SELECTOR --key FINGERPRINT", Summary: "remove a signer from machines", Max: -1,
 				Flags: flags(&ufcli.StringSliceFlag{Name: "key", Usage: "`FINGERPRINT` of the key, SHA256:…; may be given more than once"}),
-				Help:  "Orders that the key signed are refused from now on, even if they wait already."},
+				Help:  "Orders that the key signed are refused from now on, including those that are already waiting."},
 		}}
 }
 

@@ -198,7 +198,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 		detail += "; " + note
 	}
 	if was, _, err := r.formerLink(); err == nil && was.Host != "" && was.Host != r.o.Host {
-		detail += fmt.Sprintf("; the link now leads to %s instead of %s", r.o.Host, was.Host)
+		detail += fmt.Sprintf("; the link now points to %s instead of %s", r.o.Host, was.Host)
 	}
 	l := r.newLink(row, r.version)
 	l.Audience = id.OrderAudience

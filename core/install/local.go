@@ -54,7 +54,7 @@ func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, er
 
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
-	wire.CodeDeferred: "run this again later; an order with --alone waits until nothing else runs",
+	wire.CodeDeferred: "run this again later; as an order, submit it with --alone, so that it waits until nothing else runs",
 	wire.CodeRevoked:  "to admit the machine again, run the bundle with sh",
 	"work_left":       "--accept-lost-work uninstalls anyway",
 }

@@ -32,7 +32,7 @@ func (s sites) in(scope string) (place.Dirs, error) {
 }
 
 func errRival(host, data string) error {
-	return fault.New(fault.Refused, "other_host", "the agent in %s runs on %s, which shares this home", data, printable.Line(host)).
+	return fault.New(fault.Refused, "other_host", "the agent in %s runs on %s, which shares this home directory", data, printable.Line(host)).
 		WithHint("give each host its own /etc/machine-id, or install with --scope system")
 }
 
@@ -113,7 +113,7 @@ func (r *run) claim(ctx context.Context) error {
 // progress line.
 func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
 	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
-		return "; the host has a new machine ID, and keeps the installation in " + r.dirs.Data, nil
+		return "; the host's OS machine ID has changed, and the host keeps its installation in " + r.dirs.Data, nil
 	}
 	if len(others) == 0 || r.scope != place.User {
 		return "", nil

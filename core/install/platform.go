@@ -81,7 +81,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 func checkSpace(f *ssh.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
-		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d", f.Base, f.FreeKiB>>10, minFreeKiB>>10).
+		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.Base, f.FreeKiB>>10, minFreeKiB>>10).
 			WithHint("free some space there")
 	case f.Inodes >= 0 && f.Inodes < minFreeInodes:
 		return fault.New(fault.Refused, "no_inodes", "%s has space for %d more files, but an install needs %d", f.Base, f.Inodes, minFreeInodes).

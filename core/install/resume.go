@@ -142,7 +142,7 @@ func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, er
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(string(out)), 10, 64)
 	if err != nil || n < 0 || n > blocks {
-		return 0, fmt.Errorf("the machine reports %.20q uploaded blocks of %d", out, blocks)
+		return 0, fmt.Errorf("the machine reports an invalid number of uploaded blocks: %.20q (expected at most %d)", out, blocks)
 	}
 	return n * resumeBlock, nil
 }

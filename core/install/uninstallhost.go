@@ -29,7 +29,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		}
 		err := r.requireNoWork(ctx, was.machine)
 		if f := fault.Of(err); f != nil && f.Code == "work_left" {
-			err = f.WithHint("the work is in %s; --accept-lost-work uninstalls anyway", r.dirs.Data)
+			err = f.WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", r.dirs.Data)
 		}
 		return false, "", err
 	}

@@ -34,7 +34,7 @@ func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 		}
 		if stuck {
 			if !full(stderr, 0) {
-				stderr.WriteString("fleet: interrupted; nobody reads the output\n")
+				stderr.WriteString("fleet: interrupted; the output is blocked, because no program is reading it\n")
 			}
 			return true
 		}

@@ -21,9 +21,9 @@ import (
 func CommonFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "plane", Usage: "`URL` of the plane (default: the plane of the last login)", EnvVars: []string{"FLEET_PLANE"}},
-		&cli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as planed init printed it; system for a public certificate", EnvVars: []string{"FLEET_CA_PIN"}},
+		&cli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate", EnvVars: []string{"FLEET_CA_PIN"}},
 		&cli.StringFlag{Name: "token-file", Usage: "private `FILE` with an automation token, to use instead of a login session", EnvVars: []string{"FLEET_TOKEN_FILE"}},
-		&cli.BoolFlag{Name: "no-input", Usage: "never prompt; fail and name the missing flag", EnvVars: []string{"FLEET_NO_INPUT"}},
+		&cli.BoolFlag{Name: "no-input", Usage: "never prompt; instead, fail and name the flag that is needed", EnvVars: []string{"FLEET_NO_INPUT"}},
 		&cli.BoolFlag{Name: "no-mux", Usage: "share no SSH connection with other commands", EnvVars: []string{"FLEET_NO_MUX"}},
 		command.ChoiceFlag("updates", "`WHEN` to update machines automatically: on-connect, notice or never", UpdatesOnConnect, []string{"FLEET_UPDATES"},
 			UpdatesOnConnect, UpdatesNotice, UpdatesNever),

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrForeign means that a supposedly private socket is, or could be, controlled by another account.
-var ErrForeign = errors.New("another account can read what is sent there")
+var ErrForeign = errors.New("another account could read the data sent to the socket")
 
 // CheckServer returns an error unless the process that listens at the other end runs as one of the
 // given user IDs. Clients call it before they send anything.

@@ -10,7 +10,7 @@ import (
 // keySeen is the error that aborts a handshake once the host key is known, before the login.
 type keySeen struct{ peer *Peer }
 
-func (keySeen) Error() string { return "the connection was only for the host key" }
+func (keySeen) Error() string { return "the connection was opened only to read the host key" }
 
 // HostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host
 // key. fleet logs in only to jump hosts. The caller can pin the key with Decide and Peer.Confirm.

@@ -249,8 +249,8 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 		conf  *ssh.ServerConfig
 		words []string
 	}{
-		"two methods":     {both, []string{"password", "keyboard-interactive", "accepts no public key"}},
-		"one method":      {one, []string{"(keyboard-interactive)", "accepts no public key"}},
+		"two methods":     {both, []string{"password", "keyboard-interactive", "does not allow public key authentication"}},
+		"one method":      {one, []string{"(keyboard-interactive)", "does not allow public key authentication"}},
 		"a second factor": {twofold, []string{"(keyboard-interactive)", "accepted the key but requires another method"}},
 		"an unknown key":  {never, []string{"Permission denied (", "publickey", "password", "keyboard-interactive"}},
 	} {
@@ -359,7 +359,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 		mu.Lock()
 		all := strings.Join(said, "\n")
 		mu.Unlock()
-		if strings.Contains(all, "has another host key: ecdsa-sha2-nistp256 SHA256:") {
+		if strings.Contains(all, "announces an additional host key: ecdsa-sha2-nistp256 SHA256:") {
 			break
 		}
 		if time.Now().After(deadline) {

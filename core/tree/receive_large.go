@@ -397,7 +397,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	case count == 0 || first >= f.count || count > f.count-first:
 		err = malformed("a range of %d blocks from block %d exceeds the size of file %d", count, first, id)
 	case t == Keep && first+count > f.hashed:
-		err = malformed("the sender skipped block %d before it had the hash of that block", first)
+		err = malformed("the sender skipped block %d as unchanged before it had received the hash of that block", first)
 	}
 	if err != nil || f.bad != nil {
 		r.mu.Unlock()

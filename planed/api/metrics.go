@@ -48,7 +48,7 @@ var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, w
 func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "fleet_checks_total", Help: "Checks, by the standing of the presented credential."}, []string{"standing"})
+		Name: "fleet_checks_total", Help: "Checks, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
 	for s, name := range map[identity.Standing]string{
 		identity.Unknown: "unauthorized", identity.Current: "current", identity.Next: "next",
 		identity.Behind: "behind", identity.Revoked: "revoked", identity.Barred: "barred",
@@ -213,11 +213,11 @@ var (
 	stepDesc = prometheus.NewDesc("fleet_rotation_step",
 		"1 for the current step of the rotation of a material, 0 for the others. The step is idle if no rotation is running.", []string{"kind", "step"}, nil)
 	stepAgeDesc = prometheus.NewDesc("fleet_rotation_step_age_seconds",
-		"Time since the current step of the rotation began, or 0.", []string{"kind"}, nil)
+		"Time since the current step of the rotation began, or 0 if no rotation is running.", []string{"kind"}, nil)
 	ageDesc = prometheus.NewDesc("fleet_rotation_age_seconds",
-		"Time since the rotation began, or 0.", []string{"kind"}, nil)
+		"Time since the rotation began, or 0 if no rotation is running.", []string{"kind"}, nil)
 	stragglersDesc = prometheus.NewDesc("fleet_rotation_stragglers",
-		"Machines that have not presented the target version and are not excluded with --leave, or 0.", []string{"kind"}, nil)
+		"Machines that have not presented the target version and are not excluded with --leave, or 0 if no rotation is running.", []string{"kind"}, nil)
 	versionDesc = prometheus.NewDesc("fleet_rotation_version",
 		"The version that machines should hold.", []string{"kind"}, nil)
 )
@@ -278,7 +278,7 @@ type expiries struct {
 
 var (
 	expiriesDesc = prometheus.NewDesc("fleet_machine_certificate_remaining_seconds",
-		"Machines that use mutual TLS, by the remaining lifetime of their latest certificate. It is 0 if the certificate has expired.", nil, nil)
+		"Machines that use mutual TLS, by the remaining lifetime of their latest certificate. An expired certificate has a remaining lifetime of 0.", nil, nil)
 	expiryBounds = []time.Duration{0, 10 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour, 3 * time.Hour, 4 * time.Hour,
 		6 * time.Hour, 8 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour}
 )

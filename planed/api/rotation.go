@@ -228,7 +228,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	f.Hear(r, replicas)
 	doc.Waiting = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
-		doc.Waiting = "an owner to open the plane at " + doc.ToValue
+		doc.Waiting = "an owner's fleet rotate url to connect to the plane at " + doc.ToValue
 	}
 	return doc, nil
 }

@@ -27,7 +27,7 @@ func auditCommand() *command.Command {
 			{
 				Name: "export", Args: "FILE", Summary: "write all entries of the audit log to FILE", Min: 1, Max: 1,
 				Help: "FILE must not exist yet. It gets mode 0600 and one entry as JSON per line, like the file of\n" +
-					"serve --audit-sink. Its hash chain is verified. From a damaged store, FILE gets the newest\n" +
+					"serve --audit-sink. Its hash chain is verified. If the store is damaged, FILE gets the newest\n" +
 					"entries that form a valid chain.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
 				Run: func(ctx context.Context, c *command.Call) error {

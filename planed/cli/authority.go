@@ -152,11 +152,11 @@ func renewAuthority(ctx context.Context, c *command.Call) error {
 	}
 	var steps []step
 	if lost == nil {
-		steps = append(steps, step{"certificates of the present intermediate are valid", func() error { return a.Try(now, a.Root) }})
+		steps = append(steps, step{"certificates of the current intermediate are valid", func() error { return a.Try(now, a.Root) }})
 	}
 	steps = append(steps, step{"certificates of a new intermediate are valid", func() error { return next.Try(now, a.Root) }})
 	if rehearse {
-		steps = append(steps, step{"certificates of a new root are valid only while both roots are trusted", func() error { return a.RehearseRoot(now) }})
+		steps = append(steps, step{"certificates of a new root are accepted if both roots are trusted, and refused if only the current root is", func() error { return a.RehearseRoot(now) }})
 	} else {
 		steps = append(steps, step{"the new intermediate is installed", func() error {
 			if err := r.Use(dir); err != nil {

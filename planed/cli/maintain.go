@@ -261,7 +261,7 @@ A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterward
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			&cli.StringFlag{Name: "replay-audit", Usage: "apply later deletions and locks from `FILE`, a copy of the audit log"},
-			&cli.BoolFlag{Name: "database-lost", Usage: "continue although the plane's PostgreSQL database cannot be closed"},
+			&cli.BoolFlag{Name: "database-lost", Usage: "continue even if the plane's PostgreSQL database cannot be marked as retired"},
 			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
@@ -312,7 +312,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 			}
 		}
 		for _, l := range p.Lost {
-			line("lost", "%s %s: %s; if it has not returned after ten minutes, delete it (if fleet ls lists it) and install it again", l.Machine, l.Name, l.Why)
+			line("lost", "%s %s: %s; if it has not reconnected after ten minutes, delete it (if fleet ls lists it) and install it again", l.Machine, l.Name, l.Why)
 		}
 		for _, n := range p.NotApplied {
 			line("not applied", "entry %d, %s of %s: %s", n.Seq, n.Action, n.Subject, n.Why)
@@ -343,11 +343,11 @@ func recoverCommand() *command.Command {
 	return &command.Command{
 		Name: "recover-owner", Summary: "invite an owner when all owners have lost their keys",
 		Help: "The invitation is written to owner.invite in the data directory, with mode 0600. It works\n" +
-			"once and for seven days. The audit log records it.\n\n" +
-			"The existing keys and the other owners stay. If a thief may use them, add --lock-others.",
+			"once and expires after seven days. The audit log records it.\n\n" +
+			"The existing keys and the other owners stay. If any of them may be compromised, add --lock-others.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			&cli.StringFlag{Name: "owner", Usage: "`NAME` of the owner (default: the one given to planed init)"},
-			&cli.BoolFlag{Name: "lock-others", Usage: "lock all other owners, and remove the old keys, sessions and tokens of this one"}),
+			&cli.BoolFlag{Name: "lock-others", Usage: "lock all other owners, and remove the old keys, sessions and tokens of the invited owner"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
 				owner := c.String("owner")

@@ -67,7 +67,7 @@ func runMigrate(ctx context.Context, c *command.Call) error {
 	}})
 	return c.Show(r, err, func() error {
 		if r.Head == nil {
-			c.Notef("An earlier run has copied and compared the records.")
+			c.Notef("An earlier run of planed migrate has already copied and verified the records.")
 		} else {
 			printCounts(c.Stdout, r)
 		}

@@ -24,7 +24,7 @@ type newRootDoc struct {
 func newRootCommand() *command.Command {
 	return &command.Command{
 		Name: "new-root", Summary: "create a new root certificate for fleet rotate ca",
-		Help: "The new root also certifies the present intermediate. After the next SIGHUP, the certificate\n" +
+		Help: "The new root also certifies the current intermediate. After the next SIGHUP, the certificate\n" +
 			"of the plane can be verified with either root. fleet rotate ca --to PIN then distributes the\n" +
 			"new root to the machines and retires the old one. Move the key of the root off this host.",
 		Flags: append(command.JSONFlags(false), dataFlag(),

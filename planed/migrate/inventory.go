@@ -39,7 +39,7 @@ func (v *inventory) watch(d ledger.Dump) ledger.Dump {
 	return func(ctx context.Context, f func(ledger.Item) error) error {
 		return d(ctx, func(item ledger.Item) error {
 			if err := v.add(item); err != nil {
-				return fault.New(fault.Failure, "inconsistent", "the store is inconsistent: %w", err).WithHint("run planed check; the plane has not moved")
+				return fault.New(fault.Failure, "inconsistent", "the store is inconsistent: %w", err).WithHint("run planed check; the store was not migrated")
 			}
 			return f(item)
 		})

@@ -156,7 +156,7 @@ func (m *move) toPostgres(ctx context.Context) error {
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
-		return refuse("the database is not empty: it holds this plane, or an outdated copy").WithHint("create a new database; planed never overwrites one")
+		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").WithHint("create a new database; planed never overwrites one")
 	}
 	if err := m.Pause(ctx); err != nil {
 		return err
@@ -256,7 +256,7 @@ func (m *move) fetch(ctx context.Context, token string) error {
 }
 
 func (m *move) unfence(ctx context.Context) error {
-	elsewhere := refuse("the plane has left this database, but did not move to %s", m.Dir).
+	elsewhere := refuse("the plane no longer uses this database, but its store was not moved to %s", m.Dir).
 		WithHint("use the same data directory as in the earlier migration or restore")
 	file, err := openFile(ctx, m.path)
 	if errors.Is(err, fs.ErrNotExist) {

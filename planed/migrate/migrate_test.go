@@ -217,7 +217,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	replica := copied()
 	_, err = ToFile(t.Context(), o)
 	must(t, err)
-	refused(ToFile, replica, "has left this database")
+	refused(ToFile, replica, "no longer uses this database")
 	refused(ToPostgres, o, "not empty")
 }
 

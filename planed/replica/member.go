@@ -155,7 +155,7 @@ func (m *Member) self(state string) admin.Replica {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.twin) < trustFor {
-		me.Waiting = append(me.Waiting, "a name of its own: another process has the same --replica-name")
+		me.Waiting = append(me.Waiting, "a unique name: another process has the same --replica-name")
 	}
 	return me
 }

@@ -39,7 +39,7 @@ func (o Options) retire(ctx context.Context, r *Report) error {
 	case o.DatabaseLost:
 		r.Database = DatabaseUnusable
 	default:
-		return fault.New(fault.Refused, wire.CodeConflict, "cannot close the plane's database: %s", err).
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot mark the plane's database as retired: %s", err).
 			WithHint("if the database is lost or damaged, stop all replicas and add --database-lost")
 	}
 	return nil

@@ -153,7 +153,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		// The person cannot be removed, because they still own machines in the restored store. (The transfer of
 		// those machines could not be replayed, since the recipient is not in the backup.) Lock the person
 		// instead, which also denies them access.
-		p.not(e, "the person owns machines in the backup and was locked instead")
+		p.not(e, "the person was locked instead of removed, because they own machines in the backup")
 		change.Remove, change.Lock, list = false, true, &p.out.Locked
 		_, err = p.st.ChangePerson(ctx, change)
 	}

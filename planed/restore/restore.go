@@ -258,7 +258,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		return refuse("%s", err)
 	}
 	if !c.met {
-		return refuse("entry %d is missing; it is the last entry in the backup", r.Head.Seq)
+		return refuse("it does not contain entry %d, the last entry in the backup", r.Head.Seq)
 	}
 	r.Replayed.Until, r.Replayed.At = c.head, c.at
 	return cmp.Or(ctx.Err(), p.name(ctx))

@@ -108,7 +108,7 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	case step == wire.StepRoll || f.Behind > 0:
 		return "machines to use the new version"
 	}
-	return "the old version to be unused for " + f.Flat.String() + ", so far " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
+	return "the old version to be unused for " + f.Flat.String() + "; it has been unused for " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
 }
 
 // Hear fills in Ready, Proved, Erased and Late from the reports of the live replicas.

@@ -385,7 +385,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestFloor.String())
 	}
 	if o.Policy.Interval > wire.MaxInterval {
-		o.Log.Warn("machines check at least once an hour, so the check interval is too long", "interval", o.Policy.Interval.String())
+		o.Log.Warn("the check interval is longer than an hour; machines will check once an hour anyway", "interval", o.Policy.Interval.String())
 	}
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())

@@ -141,7 +141,7 @@ func (t *Trust) Prove(_ context.Context, retired int64) error {
 		return errors.New("the new root is missing")
 	}
 	if err := a.Try(t.Time(), kept); err != nil {
-		return fmt.Errorf("with only the new root trusted: %w", err)
+		return fmt.Errorf("cannot verify certificates when only the new root is trusted: %w", err)
 	}
 	if old := t.find(t.digest(retired)); old != nil && slices.ContainsFunc(a.Trusted(), old.Equal) {
 		return fmt.Errorf("%s is still trusted", ca.Pin(old))

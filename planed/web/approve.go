@@ -28,7 +28,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 	var living *store.LivingError
 	switch {
 	case errors.Is(err, store.ErrNoCode):
-		status, out.Message = http.StatusNotFound, "No machine is waiting with this code. Compare it with the code on the machine. A code works once and for ten minutes."
+		status, out.Message = http.StatusNotFound, "No machine is waiting with this code. Compare it with the code on the machine. A code can be used once and expires after ten minutes."
 	case errors.As(err, &blocked):
 		status = http.StatusTooManyRequests
 		minutes := int((blocked.Wait + time.Minute - 1) / time.Minute)
@@ -72,7 +72,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
 	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was refused. It only learns that its request has ended."}
+	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was refused. It is told only that its request was refused or has expired."}
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
 		p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true, Message: "Choose approve or deny."})

@@ -355,7 +355,7 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 		p.unavailable(w)
 		return
 	}
-	p.show(w, http.StatusNotFound, page{Title: "Sign in", Form: "how", Bad: true, Message: "This link is no longer valid. A link works once and for two minutes."})
+	p.show(w, http.StatusNotFound, page{Title: "Sign in", Form: "how", Bad: true, Message: "This link is no longer valid. A link can be used once and expires after two minutes."})
 }
 
 // signIn handles POST /web/sign-in.

@@ -108,7 +108,7 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 			hint = "install fleet again: its plugin file was changed"
 		}
 		return nil, c.problem(CodeAltered, f.Path, f.Entry.Description.Version,
-			"has changed since it was locked: its SHA-256 is %s, not %s", p.img.sha256, f.Entry.SHA256).WithHint("%s", hint)
+			"has changed since it was recorded in plugins.lock: its SHA-256 is %s, not %s", p.img.sha256, f.Entry.SHA256).WithHint("%s", hint)
 	}
 
 	deadline := time.Now().Add(limits.Start)

@@ -194,7 +194,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	}
 	d, err := sdk.ParseDescription(bytes.TrimSpace(text))
 	if err == nil && d.FileName() != file {
-		err = fmt.Errorf("it is the description of %s", d.FileName())
+		err = fmt.Errorf("it describes a different plugin, %s", d.FileName())
 	}
 	if err != nil {
 		return sdk.Description{}, c.problem(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).

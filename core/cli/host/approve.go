@@ -104,7 +104,7 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 // showWaiting prints what a machine reports about itself, and warns that the report is unverified.
 func showWaiting(c *command.Call, w wire.Enrollment) {
 	r := w.Report
-	c.Notef("The machine with the code %s waits for approval. It reports this about itself, and nobody has vouched for it:", w.Code)
+	c.Notef("The machine with the code %s waits for approval. It reports the following about itself, and none of it is verified:", w.Code)
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}

@@ -64,7 +64,7 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 			given[key] = true
 		}
 		if o.Name != "" && names[o.Name] > 0 {
-			bad(fmt.Errorf("line %d has the name %s too", names[o.Name], o.Name))
+			bad(fmt.Errorf("line %d already uses the name %s", names[o.Name], o.Name))
 		}
 		hosts[o.Host], names[o.Name] = n, n
 		if out = append(out, o); len(out) > maxHosts {

@@ -100,7 +100,7 @@ func TestHostsFileAsPeopleSaveIt(t *testing.T) {
 
 func TestHostsFileListsAllErrors(t *testing.T) {
 	_, err := parseHosts(strings.NewReader("a name=x\nb name=x label.k=\"1 2\"\nc name='y\ncaf\xe9\n"+strings.Repeat("a\n", 99)), install.Options{})
-	for _, want := range []string{"line 2 of the hosts file: line 1 has the name x too", `line 2 of the hosts file: invalid label "k=1 2"`,
+	for _, want := range []string{"line 2 of the hosts file: line 1 already uses the name x", `line 2 of the hosts file: invalid label "k=1 2"`,
 		"line 3 of the hosts file: the closing ' is missing", "line 4 of the hosts file: the text is neither", "has more errors"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in: %v", want, err)

@@ -105,7 +105,7 @@ func (s *submitter) find(ctx context.Context, _ *command.Call, word string) (fan
 		known, m.Link = l.Name, &l
 	}
 	if known != "" && known != m.Name && word != m.ID {
-		return m, fault.New(fault.Refused, "renamed", "the plane calls the machine %s %q, but this computer knows it as %q", m.ID, m.Name, known).
+		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
 			WithHint("if somebody has renamed the machine, use its ID instead of the name")
 	}
 	return m, nil
@@ -217,7 +217,7 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		why = err.Error()
 	}
 	return order.Address{}, fault.New(fault.Refused, "no_address", "the order address of %s is not known, and fleet cannot ask the machine: %s", at.Label(), why).
-		WithHint("run agentd id --audience on the machine, and then run this on your computer: fleet host audience %s VALUE", name)
+		WithHint("run agentd id --audience on the machine, and then pass its output as VALUE on your computer: fleet host audience %s VALUE", name)
 }
 
 // recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).

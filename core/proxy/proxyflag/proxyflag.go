@@ -19,9 +19,9 @@ import (
 // With appends the proxy flags, which Read parses.
 func With(flags []ufcli.Flag) []ufcli.Flag {
 	return append(flags,
-		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy; off for none, or login for HTTPS_PROXY of the account's login"},
+		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy; use off for no proxy, or login to take HTTPS_PROXY from the account's login environment"},
 		&ufcli.StringFlag{Name: "proxy-file", Usage: "`FILE` with a proxy URL that contains a password, or - for standard input"},
-		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly, instead of NO_PROXY of the account's login"})
+		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment"})
 }
 
 // Force returns the --force flag, which stores a proxy setting without testing it.

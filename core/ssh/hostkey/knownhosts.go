@@ -273,7 +273,7 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) string {
 		if err := checkHostCert(cert, k.Place.Name, now); err != nil {
 			reasons = append(reasons, fmt.Sprintf("the host's certificate from the authority in %s is not valid: %s", at, err))
 		} else if kind == EvidenceKnown {
-			reasons = append(reasons, fmt.Sprintf("%s has the authority of the host's certificate, not the host's own key", at))
+			reasons = append(reasons, fmt.Sprintf("%s lists the authority that signed the host's certificate, not the host's own key", at))
 		} else {
 			reasons = append(reasons, "CASignatureAlgorithms does not allow the signature of the host's certificate")
 		}

@@ -49,7 +49,7 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	}
 	seen := r.readInputs(program, host, f)
 	if show && seen.logLevel {
-		seen.key, seen.why = "", "a cached answer does not contain the LogLevel"
+		seen.key, seen.why = "", "the cached output of ssh -G does not contain the LogLevel"
 	}
 	if text, ok := r.Cache.get(seen.key); ok && seen.defaults != nil {
 		text, warnings, _ := strings.Cut(text, "\x00")

@@ -192,7 +192,7 @@ func (v *inputs) anchor(name string, user bool) (string, error) {
 	case name == "~" || strings.HasPrefix(name, "~/"):
 		return home + name[1:], nil
 	case strings.HasPrefix(name, "~"):
-		return "", errNotCached("the configuration has an Include from another account")
+		return "", errNotCached("the configuration has an Include from another account's home directory")
 	}
 	return home + "/.ssh/" + name, nil
 }

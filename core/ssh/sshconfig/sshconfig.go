@@ -67,7 +67,7 @@ type Resolver struct {
 var errNoSSH = errors.New("no ssh program in PATH")
 
 // errNoAccount means that ssh is installed but refuses to run. The Resolver treats it like errNoSSH.
-var errNoAccount = errors.New("ssh does not run for a user ID without a passwd line")
+var errNoAccount = errors.New("ssh refuses to run, because the user ID has no entry in /etc/passwd")
 
 // noSSH returns the error for a task that needs ssh. "why" is errNoSSH or errNoAccount.
 func noSSH(what string, why error) error {

@@ -51,7 +51,7 @@ func (r *Refusal) Error() string {
 	case r.Partial:
 		return s + ": the server accepted the key but requires another method too, and fleet logs in only with public keys"
 	case !slices.Contains(r.Methods, publicKey):
-		return s + ": the server accepts no public key, and fleet logs in only with public keys"
+		return s + ": the server does not allow public key authentication, and fleet logs in only with public keys"
 	case len(r.Unsigned) > 0:
 		return fmt.Sprintf("%s: a key that the server accepts did not sign: %s", s, r.Unsigned[0])
 	case r.Keys == 0:

@@ -138,7 +138,7 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		}
 		installed++
 		if got := t.Bucket(bucketInstallation).Get([]byte(r.Installation.Hex())); string(got) != id {
-			say("the installation ID of machine %s does not lead to this machine", id)
+			say("the index entry for the installation ID of machine %s is missing or points to another machine", id)
 		}
 		return nil
 	})

@@ -50,7 +50,7 @@ func extractDSN(file []byte) (secret.Text, error) {
 	case wrappedDSN.MatchString(text):
 		return secret.Text{}, errors.New("write only the connection string, without quotes or the name of a variable")
 	case missingValue.MatchString(text):
-		return secret.Text{}, errors.New("the setting before the password has no value")
+		return secret.Text{}, errors.New("in the connection string, the setting that precedes password= has no value")
 	}
 	return secret.Of(text), nil
 }

@@ -21,7 +21,7 @@ import (
 var (
 	ErrEmpty   = errors.New("the database holds no plane")
 	ErrMoving  = errors.New("planed migrate is moving the plane, or was interrupted")
-	ErrLeft    = errors.New("the plane has left this database")
+	ErrLeft    = errors.New("the plane no longer uses this database")
 	ErrForeign = errors.New("the database belongs to another plane")
 )
 

@@ -85,7 +85,7 @@ func (e Entry) check() error {
 		return fmt.Errorf("%s: %s", e.File, err)
 	}
 	if e.Description.FileName() != e.File {
-		return fmt.Errorf("%s has the description of %s", e.File, e.Description.FileName())
+		return fmt.Errorf("the entry for %s describes a different plugin, %s", e.File, e.Description.FileName())
 	}
 	return nil
 }
