@@ -76,7 +76,14 @@ func (b *bench) run(keep string) (err error) {
 	if err := b.serve(addr, plane); err != nil || b.short {
 		return err
 	}
-	return b.measure("planed check, with the plane stopped", 1, anyLines, "planed", "check", "--data", b.data)
+	if err := b.measure("planed check, with the plane stopped", 1, anyLines, "planed", "check", "--data", b.data); err != nil {
+		return err
+	}
+	backup := filepath.Join(b.dir, "backup.db")
+	if err := quietly(b.command("planed", "backup", "--data", b.data, backup)); err != nil {
+		return err
+	}
+	return b.measure("planed restore", 1, anyLines, "planed", "restore", "--data", b.data, backup, "--accept-lost-deletions")
 }
 
 // prepareStore fills the store of the plane, or replaces it by a copy of the kept store.
