@@ -86,7 +86,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		line("ca_pin", "%s", s.CAPin)
 	}
 	stored("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
-	stored("principals", "%d people, %d tokens", s.Persons, s.Tokens)
+	stored("principals", "people: %d, tokens: %d", s.Persons, s.Tokens)
 	line("interval", "%gs, minimum %gs", s.IntervalS, s.MinGapS)
 	if s.TestFloorS > 0 {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
