@@ -120,7 +120,8 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 		_, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{})
 		removed <- err
 	}()
-	m.waitFor("the removal to begin", func() bool { return m.status().Workspaces == 1 })
+	// The removal waits for the session host, unless all output has already fit into the buffers of the connection.
+	m.waitFor("the removal to begin or end", func() bool { return len(removed) == 1 || m.status().Workspaces == 1 })
 	reader.Close()
 	if err := <-removed; err != nil {
 		t.Error(err)
