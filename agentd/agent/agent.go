@@ -358,7 +358,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
 	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
-	if !a.underSystemd("system") { // systemd gives each start of a system service the current groups
+	if !a.underSystemd("system") { // a system service needs no such file: systemd always starts it with the account's current groups
 		a.groups.File = filepath.Join(a.Dirs.Data, place.GroupsFile)
 	}
 	if a.Sockets == nil {

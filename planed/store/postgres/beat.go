@@ -43,8 +43,8 @@ type outcome struct {
 	at  time.Time
 }
 
-// recent returns the error, or nil if it is more than a few seconds old. Otherwise, an idle replica would keep
-// reporting an old failure.
+// recent returns the error of the last attempt, or nil if that attempt is more than a few seconds old. Errors
+// expire so that an idle replica does not keep reporting an old failure.
 func (o outcome) recent() error {
 	if time.Since(o.at) > answerFor+time.Second {
 		return nil
