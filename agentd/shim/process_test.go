@@ -230,11 +230,12 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 }
 
 // An uninstall removes the session's directory but leaves its command running. The session must still end normally.
+// It must not write to a new directory at the same path, which could belong to another account.
 func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.Stdin, c.Limit = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
 	c := h.attached(frame.AttachRequest{Writer: "w"})
 	defer c.Close()
-	if err := os.RemoveAll(h.cfg.Dir); err != nil {
+	if err := errors.Join(os.RemoveAll(h.cfg.Dir), os.MkdirAll(h.cfg.Dir+"/"+shim.SpoolDir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
@@ -254,6 +255,9 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 		}
 	}
 	h.waitUntilIdle()
+	if err := errors.Join(os.Remove(h.cfg.Dir+"/"+shim.SpoolDir), os.Remove(h.cfg.Dir)); err != nil {
+		t.Errorf("the session has written to the new directory: %v", err)
+	}
 }
 
 // The test simulates a full disk: the exit record says how much output the command wrote, but the spool is empty.

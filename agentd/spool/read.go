@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"sort"
 	"strconv"
 	"strings"
@@ -44,7 +42,7 @@ func Open(dir string) (*Stored, error) {
 			g.end = st.segs[i+1].start
 			continue
 		}
-		if g.end, err = lastOffset(filepath.Join(dir, fmt.Sprintf("%016x%s", g.start, suffix)), g.start); err != nil {
+		if g.end, err = lastOffset(segmentPath(dir, g.start), g.start); err != nil {
 			return nil, err
 		}
 	}
@@ -88,12 +86,13 @@ func (s *Stored) State() State {
 
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Stored) Cursor(from int64) *Cursor {
-	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
+	path := func(start int64) string { return segmentPath(s.dir, start) }
+	return &Cursor{path: path, at: max(from, 0), bounds: func(at int64) (State, segment) { return s.State(), segmentAt(s.segs, at) }}
 }
 
 // Cursor reads a spool forward. It is not safe for concurrent use.
 type Cursor struct {
-	dir    string
+	path   func(start int64) string // returns the path of a segment
 	at     int64
 	bounds func(at int64) (State, segment) // returns the spool's state and the segment that contains offset `at`
 
@@ -176,7 +175,7 @@ func (c *Cursor) rewind(start int64) {
 
 func (c *Cursor) open(start int64) error {
 	c.rewind(start)
-	f, err := os.Open(filepath.Join(c.dir, fmt.Sprintf("%016x%s", start, suffix)))
+	f, err := os.Open(c.path(start))
 	if err != nil {
 		return err
 	}

@@ -74,6 +74,10 @@ type segment struct {
 
 // Spool is the writing side of a spool. It is safe for concurrent use.
 type Spool struct {
+	// Removed, if set, reports whether the spool's directory has been removed. The spool then opens no more files,
+	// because another account may have created a directory at the same path. Set it before the first use.
+	Removed func() bool
+
 	dir     string
 	limit   int64
 	segSize int64
@@ -279,8 +283,16 @@ func (s *Spool) closeFile() {
 	}
 }
 
+// path returns the path of a segment. After the directory has been removed, it returns "", which names no file.
 func (s *Spool) path(start int64) string {
-	return filepath.Join(s.dir, fmt.Sprintf("%016x%s", start, suffix))
+	if s.Removed != nil && s.Removed() {
+		return ""
+	}
+	return segmentPath(s.dir, start)
+}
+
+func segmentPath(dir string, start int64) string {
+	return filepath.Join(dir, fmt.Sprintf("%016x%s", start, suffix))
 }
 
 func (s *Spool) write(rec []byte) error {
@@ -374,7 +386,7 @@ func (s *Spool) State() State {
 
 // Cursor returns a cursor that starts at the given output offset.
 func (s *Spool) Cursor(from int64) *Cursor {
-	return &Cursor{dir: s.dir, at: max(from, 0), bounds: func(at int64) (State, segment) {
+	return &Cursor{path: s.path, at: max(from, 0), bounds: func(at int64) (State, segment) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		st := State{Oldest: s.end, End: s.end}

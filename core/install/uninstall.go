@@ -96,13 +96,19 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 	return err
 }
 
+// ownFallback begins a script whose $1 is the data directory and whose $3 is the fallback directory. Any account
+// can create the fallback directory, so the script clears $3 unless both directories have the same owner.
+const ownFallback = `
+owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
+[ -n "$3" ] && [ "$(owner "$3")" = "$(owner "$1/.")" ] || set -- "$1" "$2" ''`
+
 // workScript prints two numbers for the installation in $1: its workspaces and its running sessions, excluding
 // the session with the ID $2. It reads the disk, because agentd may be down. A session is running if it has no
 // exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
 // The exit record is written shortly after the client sees the session end, so the script waits up to five
 // seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
 // assumed to be running.
-const workScript = `
+const workScript = ownFallback + `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
 }
@@ -115,7 +121,7 @@ for f in "$1"/workspaces/.records/*.json; do
 done
 for try in 1 2 3 4 5; do
   s=0
-  for d in "$1"/sessions/* "$3"/reserve/*; do
+  for d in "$1"/sessions/* "${3:-/dev/null}"/reserve/*; do
     if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
     if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
     s=$((s + 1))
@@ -202,14 +208,14 @@ func (r *run) removeFiles(ctx context.Context) (bool, string, error) {
 	if path.Base(path.Dir(r.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(r.dirs.Runtime), "fleet-agent-") {
 		r.dirs.Runtime = r.dirs.Data
 	}
-	s := ssh.Script{Args: []string{r.dirs.Data, r.dirs.Runtime, fallback}, Body: `
+	s := ssh.Script{Args: []string{r.dirs.Data, r.dirs.Runtime, fallback}, Body: ownFallback + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 rm -rf -- "$1" "$2" 2>/dev/null || {
   # Some directories, such as those of Go's module cache, are not writable for their owner.
   find "$1" -type d ! -perm -700 -exec chmod u+rwx {} \; 2>/dev/null
   rm -rf -- "$1" "$2" || exit 1
 }
-[ -z "$3" ] || rm -rf -- "$3" 2>/dev/null # fails if another account has created it
+[ -z "$3" ] || rm -rf -- "$3" 2>/dev/null
 rmdir -- "$(dirname "$1")" 2>/dev/null
 true`}
 	if _, err := r.remote.RunOK(ctx, r.scope == place.System, s); err != nil {

@@ -62,3 +62,23 @@ func TestWorkScriptCountsWorkspacesAndSessions(t *testing.T) {
 		})
 	}
 }
+
+func TestFallbackDirectoryOfAnotherAccountIsIgnored(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a directory to another account")
+	}
+	data, fallback := t.TempDir(), t.TempDir()
+	for _, dir := range []string{data + "/workspaces/.records/a.json", fallback + "/reserve/s_unclear/lock"} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for owner, want := range map[int]string{0: "1 1\n", 65534: "1 0\n"} {
+		if err := os.Chown(fallback, owner, -1); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.Command("sh", "-c", workScript, "sh", data, "", fallback).Output(); err != nil || string(out) != want {
+			t.Errorf("with the owner %d, the script printed %q (%v), want %q", owner, out, err, want)
+		}
+	}
+}
