@@ -431,8 +431,8 @@ func (s *Store) TrustsPrevious() bool {
 		return false
 	}
 	age := time.Since(s.replacedAt)
-	own := s.former.RootsPEM != "system" && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
-	return own || age >= 0 && age < askPreviousFor
+	samePrivateRoots := s.former.RootsPEM != "system" && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
+	return samePrivateRoots || age >= 0 && age < askPreviousFor
 }
 
 func (s *Store) skipped(kind string) bool {

@@ -26,7 +26,7 @@ type Groups struct {
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
 	// File, if it is set, keeps the account's groups for the next agent. That agent can inherit a lost group from
-	// a supervising script or an old login, and must not take the difference for intentional.
+	// a supervising script or an old login, and must not treat the difference as intended.
 	File string
 
 	mu      sync.Mutex   // held during a comparison
@@ -89,7 +89,8 @@ func (g *Groups) former(own, now []int) []int {
 	}
 	text, _ := durable.ReadPrivate(g.File, 1<<20)
 	had := parseIDs(string(text))
-	if keep := without(slices.Concat(now, without(had, without(had, own))), nil); !slices.Equal(keep, had) {
+	stillOwn := without(had, without(had, own))
+	if keep := without(slices.Concat(now, stillOwn), nil); !slices.Equal(keep, had) {
 		durable.WriteFile(g.File, []byte(strings.Trim(fmt.Sprint(keep), "[]")+"\n"), 0o600)
 	}
 	return had

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +84,7 @@ func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	}
 	for _, b := range st.Blockers {
 		if b.Severity != wire.SeverityWarn {
-			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, fault.SuggestedBy("the machine", b.Remedy)), "; ")
+			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(r.admitted.Machine, "MACHINE"))), "; ")
 		}
 	}
 	return note

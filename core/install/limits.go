@@ -47,6 +47,10 @@ func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed boo
 	if err != nil {
 		return false, fmt.Errorf("cannot read the limits of the login: %w", err)
 	}
+	if !strings.Contains(string(out), "DefaultLimit") {
+		r.Notef("cannot read the limits of the login or of systemd; the limits of the service stay as they are")
+		return false, nil
+	}
 	if lines := higherLimits(string(out)); lines != "" {
 		changed, err = r.remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
 	} else if strings.HasSuffix(string(out), "exists\n") {

@@ -35,7 +35,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	}
 	remove := func(ctx context.Context) (bool, string, error) {
 		if stays != "" {
-			return true, stays, nil
+			return true, "no record was deleted: " + stays, nil
 		}
 		_, err := e.Plane.Delete(ctx, was.machine)
 		if err != nil && !unknownAtPlane(err) {

@@ -32,7 +32,7 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 // FindAddressed returns the machine that has this exact name or ID among those with a stored order address.
 // Only the fields Machine and Name of the result are set.
 func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
-	files, err := os.ReadDir(filepath.Join(p.dir, addressDir))
+	files, err := os.ReadDir(p.file(addressDir))
 	if err != nil && !os.IsNotExist(err) {
 		return l, false, err
 	}

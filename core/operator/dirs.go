@@ -63,11 +63,10 @@ func (d Dirs) State() (string, error) {
 		}
 	}
 	// An account in a container often has no home directory that it can write to.
-	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint(stateHint)
+	return "", fault.New(fault.Failure, fault.CodeFailure, "%w: %w", errNoState, err).WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 
-// stateHint is the hint of each error that means that there is no place for the state directory.
-const stateHint = "set XDG_STATE_HOME to a directory that you can write to"
+var errNoState = errors.New("cannot store state")
 
 // Cache returns the cache directory. It refuses a location that belongs to another user, as can happen under
 // sudo. A directory created there would be unusable for that user.

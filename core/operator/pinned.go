@@ -36,7 +36,7 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Plane, error) {
 	var noState error
 	p, err := d.OpenPlane(url)
-	if f := fault.Of(err); f != nil && f.Hint == stateHint && token {
+	if errors.Is(err, errNoState) && token {
 		noState, err = err, ErrNoPlane
 	}
 	switch {

@@ -226,7 +226,9 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	db := newDatabase(t, &o)
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
-	for range 2 { // the second run follows a restore that was killed before its last step
+	// Before the second run, SetDSNFile puts the setting back. This simulates a restore that was killed before its
+	// last step.
+	for range 2 {
 		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
 		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})
 		must(t, err)

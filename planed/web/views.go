@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/printable"
 )
 
@@ -18,9 +19,10 @@ const (
 
 // functions are the helpers that templates can call.
 var functions = template.FuncMap{
-	"line":  printable.Line,
-	"size":  printable.Size,
-	"state": stateOf,
+	"line":       printable.Line,
+	"size":       printable.Size,
+	"forMachine": fault.ForMachine,
+	"state":      stateOf,
 	"ago": func(seconds *float64) string {
 		if seconds == nil {
 			return "never"

@@ -116,7 +116,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
 }
 
-// noteNamesakes warns of the machines that have a name already.
+// noteNamesakes warns if other machines already have this name.
 func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
 	for _, other := range cli.Namesakes(ctx, r.client, r.links, "", name) {
 		at.Notef("%s", other.String())

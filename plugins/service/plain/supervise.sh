@@ -172,7 +172,7 @@ status() {
 		now=running
 	elif alive "$state.pid"; then
 		now=starting pid=0
-	elif [ -e "$state.pid" ] && [ "${token%%:*}" = "$(cat /proc/sys/kernel/random/boot_id 2>/dev/null)" ]; then
+	elif { [ -e "$state.pid" ] || [ -L "$state.pid" ]; } && [ "${token%%:*}" = "$(cat /proc/sys/kernel/random/boot_id 2>/dev/null)" ]; then
 		now=failed pid=0 # the supervisor was killed
 	else
 		now=stopped pid=0
