@@ -254,7 +254,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			checks.stop(a.Log, next.reason)
 			checks = nil
 			if next.reason == wire.ReasonPerson && !next.signal && a.staysWhenStopped() {
-				a.Log.Info("stopped and sending nothing; the process does not exit, because the service manager would restart it")
+				a.Log.Info("the agent is stopped and sends no checks; its process keeps running, because otherwise the service manager would restart it")
 				continue
 			}
 			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !latch.Stop(a.Dirs).Present() {
@@ -399,7 +399,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install it again; the damaged file is kept")
 	}
 	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install HOST --signers FILE; to see the progress, run fleet rotate url --status or fleet rotate ca --status")
+		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install HOST --signers FILE; to see the progress of the rotation, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
 		add("credential_behind", wire.SeverityBlock, "the plane knows a newer generation of the credential than this machine has", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")

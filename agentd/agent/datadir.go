@@ -11,7 +11,7 @@ import (
 )
 
 // errReplaced is the error that Run returns if the data directory now belongs to a new installation.
-var errReplaced = errors.New("the data directory was deleted and installed again")
+var errReplaced = errors.New("the data directory was deleted, and a new installation has replaced it")
 
 // replaced reports whether the data directory was deleted and then recreated by a new installation. If so,
 // this process's lock no longer keeps a second agent out. The result is false if the directory was merely

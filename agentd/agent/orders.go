@@ -48,7 +48,7 @@ func (a *Agent) openJournal(ctx context.Context) *order.Journal {
 		j, created, err := order.Open(order.Disk(filepath.Join(a.Dirs.Data, place.OrdersFile)))
 		if err == nil {
 			if created {
-				a.Log.Info("created a new journal of orders; this machine refuses all orders submitted before now")
+				a.Log.Info("created a new journal of orders; this machine refuses all orders that were submitted before the journal was created")
 			}
 			a.setOrdersError(nil)
 			return j

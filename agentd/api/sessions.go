@@ -170,7 +170,7 @@ func sessionError(err error) error {
 	case errors.Is(err, session.ErrUnclear):
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	case wire.DiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
-		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{Code: wire.CodeDiskFull, Message: err.Error(), Hint: "free some space: fleet file ls and fleet file rm work on a full disk"}}
+		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{Code: wire.CodeDiskFull, Message: err.Error(), Hint: "free some space on the machine with fleet file ls and fleet file rm, which work even if the disk is full"}}
 	}
 	return refuse(http.StatusInternalServerError, wire.CodeSessionUnusable, err.Error())
 }

@@ -231,7 +231,7 @@ func (s *Store) Certified(h *Held, a wire.CertificateAnswer, plane string) (*Hel
 			return n, s.wrote(s.put(i, n))
 		}
 	}
-	return nil, errors.New("the key is no longer on the disk")
+	return nil, errors.New("the private key for the new certificate is no longer on the disk")
 }
 
 // Promote makes the staged key the current one (step 5 in doc.go).

@@ -178,7 +178,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held
 	l.mu.Unlock()
 	p, _ := l.Store.Plane()
 	if used := listener(a.URL, &credential.Plane{URL: at}, p, l.Store.Previous()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
-		l.Log.Warn("the plane named an unconfirmed host for mutual TLS; using the plane's own host instead", "used", used)
+		l.Log.Warn("the plane's mutual TLS URL names a host that this machine does not know as the plane; using the host from the plane's URL instead", "used", used)
 	}
 	return nil
 }

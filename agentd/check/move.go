@@ -118,7 +118,7 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 	case err != nil:
 		return err
 	case got == nil:
-		return fmt.Errorf("the plane at the new URL distributes a different version of the signed statement (version %d)", want)
+		return fmt.Errorf("the plane at the new URL distributes version %d of the signed statement, not the version that is being applied", want)
 	case *got != *m:
 		return errors.New("the plane at the new URL distributes a different signed statement with the same version")
 	}

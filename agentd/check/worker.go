@@ -98,7 +98,7 @@ func (l *Loop) worker(ctx context.Context) {
 				said = ""
 			}
 			if moved {
-				l.Log.Info("the machine now uses its next credential")
+				l.Log.Info("the machine now uses a new credential")
 				l.Kick()
 			}
 		}

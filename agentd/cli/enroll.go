@@ -39,7 +39,7 @@ import (
 )
 
 func enrollCommand(version string) *command.Command {
-	return &command.Command{Name: "enroll", Summary: "install the agent after a person approved this machine with a short code",
+	return &command.Command{Name: "enroll", Summary: "show a short code, wait until a person approves it, and install the agent",
 		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
 bundle runs this command. You can also run it from an unpacked artifact.
 
@@ -58,7 +58,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			&ufcli.StringFlag{Name: "initial-signers", Usage: "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"},
 			&ufcli.StringFlag{Name: "gate-token-file", Usage: "private `FILE` with the gate token, if the plane requires one"},
 			&ufcli.StringFlag{Name: "service-manager", Usage: "`NAME` of the service manager plugin", Value: "auto"},
-			&ufcli.BoolFlag{Name: "replace", Usage: "enroll a machine that is admitted at another plane"},
+			&ufcli.BoolFlag{Name: "replace", Usage: "enroll this machine even if it is admitted at another plane"},
 			&ufcli.BoolFlag{Name: "no-qr", Usage: "do not show a QR code of the URL"},
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version) }}
@@ -189,7 +189,7 @@ func (e *enrolling) printResult() error {
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
 	if recipient, err := agent.OrderRecipient(e.dirs.Data); err == nil {
 		address := order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}
-		e.Notef("before the first order, run on your own computer: fleet host audience %s %s", e.doc.Machine, address)
+		e.Notef("before you send this machine its first order, run on your own computer: fleet host audience %s %s", e.doc.Machine, address)
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (e *enrolling) writeSigners(keys []byte) error {
 	file := filepath.Join(e.dirs.Data, credential.SignersFile)
 	if keys == nil {
 		if have, err := artifact.LoadSigners(file); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); --signers FILE replaces them", have)
+			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", have)
 			return nil
 		}
 		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")

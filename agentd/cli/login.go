@@ -18,10 +18,10 @@ import (
 const restartTimeout = 15 * time.Second
 
 func loginCommand() *command.Command {
-	return &command.Command{Name: "login", Summary: "print a token whose sessions get the environment of this login",
+	return &command.Command{Name: "login", Summary: "print a token for starting sessions with the environment of this login",
 		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
 which you run this command. fleet runs it once on each SSH connection.`,
-		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "store the environment for orders instead, as fleet install does"},
+		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "print no token; store the environment for orders, as fleet install does"},
 			&ufcli.IntFlag{Name: "process", Usage: "use the variables with which the process `PID` started (Linux only)"}},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := dirs(ctx, c)

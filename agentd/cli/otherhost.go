@@ -26,7 +26,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	f := errOtherHost(data)
 	c.Notef("agentd: %s; %s", f.Msg, f.Hint)
 	if err := installation.MarkShared(data); err != nil {
-		c.Notef("agentd: cannot record that the home is shared: %v", err)
+		c.Notef("agentd: cannot record that several hosts share the home directory: %v", err)
 	}
 	// systemd would restart the agent even after exit code 0, so stop the unit. This affects only this host.
 	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {

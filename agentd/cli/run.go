@@ -143,7 +143,7 @@ func handOff(d place.Dirs, trial string, log hclog.Logger, flush func()) error {
 	for _, program := range programs {
 		flush()
 		err = syscall.Exec(program, os.Args, os.Environ())
-		log.Warn("cannot replace the program of this process", "program", filepath.Base(program), "error", err)
+		log.Warn("cannot restart the agent in place: exec failed", "program", filepath.Base(program), "error", err)
 	}
 	return err
 }

@@ -88,7 +88,7 @@ func locked(data string) bool {
 func startCommand(version string) *command.Command {
 	return &command.Command{Name: "start", Summary: "start the agent",
 		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "unless-stopped", Usage: "do not start an agent that a person stopped"},
-			&ufcli.BoolFlag{Name: "adopt", Usage: "take over the installation of a former host that shared this home directory"}),
+			&ufcli.BoolFlag{Name: "adopt", Usage: "take over the installation in a shared home directory from the host that this host replaces"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			in := inDirs
 			if c.Bool("adopt") {

@@ -63,7 +63,7 @@ and is removed after that.`,
 }
 
 func finishUninstallCommand() *command.Command {
-	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "uninstall after the end of the calling order has been reported to the plane",
+	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "wait until the plane has the result of the calling order, then uninstall",
 		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "accept new sessions again if the uninstall fails"}},
 		Run:   inInstallation(finishUninstall)}
 }
@@ -124,7 +124,7 @@ func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 		return err
 	}
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
-	log.Error("the uninstall that an order started has failed", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
+	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if c.Bool("undrain") {
 		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}

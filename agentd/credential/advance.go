@@ -74,7 +74,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	}
 	if acc.is(held[next]) {
 		if err := s.promote(held, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot make the next credential the current one: %w", err))
+			return nil, s.wrote(fmt.Errorf("cannot switch to the new credential: %w", err))
 		}
 		s.mu.Lock()
 		held, damaged = s.held, s.damaged
@@ -99,7 +99,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	}
 	if !newest && lasts && acc.is(held[lasting]) {
 		if err := s.returnTo(acc, held, damaged); err != nil {
-			return nil, s.wrote(fmt.Errorf("cannot make an earlier credential the current one: %w", err))
+			return nil, s.wrote(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
 		}
 	}
 	unanswered := request != nil && !request.Equal(acc.Answers)
@@ -111,7 +111,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		c.Answers = *request
 	}
 	if err := s.stage(c, damaged); err != nil {
-		return nil, s.wrote(fmt.Errorf("cannot write the next credential: %w", err))
+		return nil, s.wrote(fmt.Errorf("cannot write the new credential: %w", err))
 	}
 	s.wrote(nil)
 	return c, nil
@@ -187,7 +187,7 @@ func (s *Store) promote(held [slots]*Credential, damaged [slots]string) error {
 		return err
 	}
 	if c, err := decode(b); err != nil || !c.is(held[next]) {
-		return errors.New("the file does not contain the next credential after the rename")
+		return errors.New("the credential file does not contain the new credential after the rename")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

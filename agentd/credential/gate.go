@@ -203,7 +203,7 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	}
 	s.mu.Unlock()
 	if err := Replace(s.fs, gateNextFile, []byte(v.Line())); err != nil {
-		return false, s.wroteGate(fmt.Errorf("cannot write the next gate token: %w", err))
+		return false, s.wroteGate(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
 	s.mu.Lock()
 	s.gates.next, s.gates.nextRefused, s.gates.nextAccepted, s.gates.heldAccepted = &v, false, false, false

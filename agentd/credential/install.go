@@ -124,7 +124,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		case old.Machine == c.Machine && proven && old.Generation >= c.Generation:
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine already has a working credential, generation %d", old.Generation).
-				WithHint("nothing needs to be installed; --replace installs the new credential anyway")
+				WithHint("no action is needed; to install the given credential anyway, use --replace")
 		case old.Machine != c.Machine && proven && plane != nil && plane.URL != doc.Plane.URL:
 			return "", fault.New(fault.Refused, "credential_lives",
 				"this machine is already admitted as %s at another plane, %s", old.Machine, plane.URL).

@@ -64,7 +64,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 }
 
 var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").
-	WithHint("pass the gate token with --gate-token-file FILE; planed status shows the current version")
+	WithHint("pass the gate token with --gate-token-file FILE; planed status shows which version of the token is current")
 
 // Document returns the credential in the form that credential.Store.Install accepts. `gate` is the gate token
 // that the enrollment presented, or nil.

@@ -112,7 +112,7 @@ func Adopt(data string) error {
 		return err
 	}
 	if own := s.Own(thisHost()); own != "" && own != data {
-		return fault.New(fault.Refused, "two_installations", "this host already has the installation in %s", own)
+		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
 	if slices.ContainsFunc(s, func(c place.Candidate) bool { return c.Data == data && c.Elsewhere }) {
 		return fault.New(fault.Refused, "other_host", "the agent in %s runs on another host", data)

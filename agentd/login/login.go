@@ -73,7 +73,7 @@ func Check(l *wire.SSHLogin) error {
 	size := 0
 	for _, kv := range l.Env {
 		if strings.IndexByte(string(kv), '=') < 1 || strings.ContainsRune(string(kv), 0) {
-			return errors.New("a login variable is not K=V")
+			return errors.New("a variable of the login environment does not have the form K=V")
 		}
 		size += len(kv)
 	}

@@ -410,11 +410,11 @@ func (c *Client) explain(err error) error {
 		if off := c.clockError(err, time.Now()); off != nil {
 			return off
 		}
-		return failed("the server is not the plane: its certificate is not from the plane's roots, and is expired or not valid yet", err)
+		return failed("the server is not the plane: its certificate was not issued by the plane's CA; it has also expired or is not valid yet", err)
 	case errors.As(err, &unknown):
-		return failed("the server is not the plane: its certificate is not from the plane's roots", err)
+		return failed("the server is not the plane: its certificate was not issued by the plane's CA", err)
 	case errors.As(err, &name):
-		return failed("the server is not the plane: its certificate is for another name", err)
+		return failed("the server is not the plane: its certificate is for another host name", err)
 	}
 	return c.networkError(err)
 }

@@ -49,7 +49,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	}
 	n := len(p.Seen())
 	_, err = c.Check(t.Context(), cred(doc), mark, []byte("{}"))
-	if err == nil || !strings.Contains(err.Error(), "not from the plane's roots") || len(p.Seen()) != n {
+	if err == nil || !strings.Contains(err.Error(), "not issued by the plane's CA") || len(p.Seen()) != n {
 		t.Fatalf("err = %v", err)
 	}
 	plain := httptest.NewServer(http.NotFoundHandler())

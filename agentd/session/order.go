@@ -29,7 +29,7 @@ type AloneError struct {
 }
 
 func (e *AloneError) Error() string {
-	return fmt.Sprintf("cannot start now: order %s must run alone on this machine", e.Order)
+	return fmt.Sprintf("cannot start now: order %s needs exclusive use of this machine", e.Order)
 }
 
 // `alone` identifies an order that needs exclusive use of the machine, and that order's session.

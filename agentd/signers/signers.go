@@ -173,7 +173,7 @@ func change(data string, ordersOnly bool, f func([]wire.Signer) []wire.Signer) e
 		b.WriteString(strings.TrimSpace(s.Key+" "+s.Comment) + "\n")
 	}
 	if b.Len() > maxFile { // the file could not be read again, not even to remove a key
-		return fmt.Errorf("the signers are too long (limit %d bytes)", maxFile)
+		return fmt.Errorf("the list of signers is too large (limit %d bytes)", maxFile)
 	}
 	if err := durable.WriteFile(file(data, ordersOnly), []byte(b.String()), 0o600); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)

@@ -13,7 +13,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		dir, c := s.dir, s.Cursor(0)
 		defer c.Close()
 		c.path = func(start int64) string { return segmentPath(dir, start) } // reads keep working
-		s.dir += "\x00" // an invalid name, so that only the first segment has a file
+		s.dir += "\x00"                                                      // an invalid name, so that only the first segment has a file
 		want := make([]byte, 6*MinLimit)
 		rand.Read(want)
 		go write(s, Stdout, want)

@@ -249,10 +249,10 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	var gone *wire.Refusal
 	switch {
 	case err == nil && there.Cleaned:
-		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).WithHint("to complete the removal, run fleet workspace rm")
+		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
 		if !r.same(there) {
-			return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with other repositories or directories", r.Name).WithHint("to see them, run fleet workspace show")
+			return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with other repositories or directories", r.Name).WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
 		}
 		if there.Prepare != r.Prepare || there.Cleanup != r.Cleanup || there.Shell != r.Shell || there.TimeoutS != r.TimeoutS {
 			there.Prepare, there.Cleanup, there.Shell, there.TimeoutS = r.Prepare, r.Cleanup, r.Shell, r.TimeoutS
@@ -320,7 +320,7 @@ func (m *Manager) checkFits(r *record) error {
 		}
 		if err != nil {
 			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot tell whether %s overlaps with workspace %s: %v", r.Path, name, err).
-				WithHint("if the workspace is no longer needed, delete " + m.recordPath(name) + " on the machine")
+				WithHint("if workspace " + name + " is no longer needed, delete " + m.recordPath(name) + " on the machine")
 		}
 		if theirs := realPath(other.Path); strings.HasPrefix(mine+"/", theirs+"/") || strings.HasPrefix(theirs+"/", mine+"/") {
 			return wire.Refuse(wire.CodeConflict, "%s overlaps with workspace %s at %s", r.Path, name, other.Path).
@@ -367,7 +367,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	case math.IsNaN(req.TimeoutS) || req.TimeoutS < 0 || req.TimeoutS > maxTimeout.Seconds():
 		return bad("invalid script timeout (limit %v)", maxTimeout)
 	case len(req.Repos) > maxRepos || len(req.Binds) > maxBinds:
-		return bad("too many repositories or bound directories (limits %d and %d)", maxRepos, maxBinds)
+		return bad("a workspace can have at most %d repositories and %d bound directories", maxRepos, maxBinds)
 	}
 	if r.TimeoutS == 0 {
 		r.TimeoutS = defaultTimeout.Seconds()
@@ -477,7 +477,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 		return nil, err
 	}
 	if n > 0 {
-		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).WithHint("to list these sessions, run fleet sessions --json")
+		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).WithHint("to list these sessions, run fleet sessions MACHINE --json")
 	}
 	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
 	if !r.Cleaned {

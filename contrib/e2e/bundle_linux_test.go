@@ -124,7 +124,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 
 	// An order that runs an update survives it, both if the new version fails and if it works.
 	dana.orders("box", `"$FLEET_AGENTD" update broken.sh`, 1)
-	dana.types("cat order.out", 0, "the former one runs again")
+	dana.types("cat order.out", 0, "the machine runs the former version again")
 	dana.runsBuild(next)
 	dana.orders("box", `"$FLEET_AGENTD" update fleet-join.sh`, 0, "--alone")
 	dana.types("readlink "+dataGlob+"/previous", 0, next.id)
@@ -147,7 +147,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	records := "d=$(echo " + dataGlob + ")/workspaces/.records; "
 	dana.orders("box", records+`"$FLEET_AGENTD" uninstall && mkdir -p $d && echo {} | tee $d/task.json`, 0)
 	dana.orders("box", records+"rm $d/task.json", 0)
-	dana.types("$agentd logs", 0, "the uninstall that an order started has failed: code=work_left")
+	dana.types("$agentd logs", 0, "cannot uninstall the agent as an order requested: code=work_left")
 
 	// A deleted machine can ask to join again at once. Its signers are replaced only if the request is approved.
 	signers := dana.types("$agentd signers ls", 0, "colleague")

@@ -82,10 +82,10 @@ func TestInstallerTellsLookalikeHostsApart(t *testing.T) { // R6, R28
 	}
 	id := strings.TrimSpace(w.sh(h1, "root", "cat /etc/machine-id"))
 	w.sh(h2, "root", "echo "+id+" >/etc/machine-id; "+restartAccount)
-	w.fails(9, "which shares this home", w.installArgs(h2, "dana", "two")...)
+	w.fails(9, "that shares this home", w.installArgs(h2, "dana", "two")...)
 	// If /etc/machine-id is empty, fleet identifies the host by the machine ID of D-Bus.
 	w.sh(h2, "root", "mkdir -p /var/lib/dbus; cp --remove-destination /etc/machine-id /var/lib/dbus/; : >/etc/machine-id")
-	w.fails(9, "which shares this home", append([]string{"uninstall"}, w.dest(h2, "dana")...)...)
+	w.fails(9, "that shares this home", append([]string{"uninstall"}, w.dest(h2, "dana")...)...)
 
 	// h2 becomes a clone with its own disk.
 	w.sh(h2, "root", newMachineID+" && cp -a /home/dana /home/copy && mount --bind /home/copy /home/dana && rm -f "+dataGlob+"/shared && "+restartAccount)

@@ -99,8 +99,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	if err := <-e.done; err == nil || !strings.Contains(w.sh(h, "dana", "cat enroll.err"), "the enrollment request was refused or has expired") {
 		t.Errorf("want an error that the request was refused or has expired, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
-	w.fails(5, "no machine waits with this code", "approve", doc.Code, "--yes")
-	w.fails(5, "no machine waits with this code", "deny", "ABCD-EFGH")
+	w.fails(5, "no machine with this code is waiting", "approve", doc.Code, "--yes")
+	w.fails(5, "no machine with this code is waiting", "deny", "ABCD-EFGH")
 	w.fails(2, "is not a code", "approve", "ABCD")
 
 	// If enroll is killed while it waits, the next run gets a new code and the old code is
@@ -111,7 +111,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	<-e.done
 	e = w.enroll(h, "dana")
 	doc = w.enrollStatus(h, "dana", "waiting")
-	w.fails(5, "no machine waits", "approve", first.Code, "--yes")
+	w.fails(5, "no machine with this code is waiting", "approve", first.Code, "--yes")
 	r := w.run("fleet", "approve", doc.Code, "--yes", "--name", "box", "--label", "env=prod")
 	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "none of it is verified") || !strings.Contains(r.err, "account   dana") {
 		t.Fatalf("want exit 0, the account and a warning that the facts are not verified, got %s", r)

@@ -104,7 +104,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 			}
 			return nil
 		})
-		r := w.fails(8, "cannot write its next secret", "rotate", "box", "--wait", "--timeout", "1s")
+		r := w.fails(8, "cannot save its new credential", "rotate", "box", "--wait", "--timeout", "1s")
 		if !strings.Contains(r.err, "free some disk space") {
 			t.Errorf("want the hint to free some disk space, got %s", r)
 		}

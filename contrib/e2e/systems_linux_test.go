@@ -47,7 +47,7 @@ func TestHostWithoutSystemd(t *testing.T) { // R29
 	// `agentd enroll` refuses before it asks for an approval.
 	w.carry(h, "root")
 	out := w.sh(h, "root", "cd && timeout 60 bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers signers 2>&1; echo exit $?")
-	if !strings.Contains(out, words) || !strings.Contains(out, "run agentd enroll as that account") || !strings.Contains(out, "exit 9") ||
+	if !strings.Contains(out, words) || !strings.Contains(out, "agentd enroll as an account other than root") || !strings.Contains(out, "exit 9") ||
 		strings.Contains(out, "--scope") || strings.Contains(out, "fleet approve") {
 		t.Errorf("want a refusal without a code, and a hint that works, got %s", out)
 	}

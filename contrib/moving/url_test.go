@@ -136,7 +136,7 @@ func TestURLRotation(t *testing.T) { // R26
 	w.must("fleet", "login", to, "--ca-pin", w.pin, "--key", w.key)
 	next := []string{"rotate", "url", "--to", "https://" + freeAddr(t), "--key", w.key, "--timeout", "2s"}
 	w.fails(9, "--also "+old, next...)
-	w.fails(8, "(version 3, for the machines at "+to+", "+old+")", append(next, "--also", old)...)
+	w.fails(8, "(version 3, for the machines that reach the plane at "+to+", "+old+")", append(next, "--also", old)...)
 	w.must("fleet", "rotate", "url", "--abort", "--timeout", "2m")
 }
 

@@ -196,7 +196,7 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 
 	// After a login, fleet prints the keys that were added recently, and how to remove them.
 	w.must(newFleet, "person", "key", "add", "dana", other+".pub")
-	if out := w.must(newFleet, "login", w.url); !strings.Contains(out, "if this was not you, remove it: fleet person key rm dana "+second) {
+	if out := w.must(newFleet, "login", w.url); !strings.Contains(out, "if you did not add it, remove it: fleet person key rm dana "+second) {
 		t.Errorf("the login does not name a new key: %s", out)
 	}
 	w.must(newFleet, "person", "key", "rm", "dana", second)

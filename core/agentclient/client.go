@@ -270,7 +270,7 @@ func (s steadyBody) Read(p []byte) (int, error) {
 // scriptTimeout, because net/http does not report when the agent has read the last bytes.
 func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the agent read no data in %v", callTimeout)) })
+	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the upload stalled: the agent has read no data for %v", callTimeout)) })
 	defer late.Stop()
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteRequest: func(httptrace.WroteRequestInfo) { late.Reset(scriptTimeout) }}))

@@ -15,7 +15,7 @@ func Match(id wire.Identity, machine string, uid int) error {
 	case id.Credential == wire.CredentialRevoked:
 		return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit the machine again, run fleet install HOST")
 	case id.Row == nil:
-		return fault.New(fault.Refused, "no_row", "the plane has not confirmed this agent yet")
+		return fault.New(fault.Refused, "no_row", "the agent has not checked in with the plane yet")
 	case id.Row.Machine != machine:
 		return fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination is machine %s, not %s", id.Row.Machine, machine).
 			WithHint("to set the right destination, run: fleet host link %s HOST", machine)

@@ -97,7 +97,7 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 	at := bytes.Index(head, []byte("\n"+scriptEnd))
 	if at < 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s is not a bundle", path).
-			WithHint("fleet artifact bundle writes a bundle; copy the file without changes")
+			WithHint("create a bundle with fleet artifact bundle, and copy the file without changing it")
 	}
 	in.Discard(at + 1 + len(scriptEnd))
 	files := tar.NewReader(in)
@@ -108,7 +108,7 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 				return b, nil
 			}
 		}
-		return nil, refusal(path, "the bundle is incomplete or damaged at %s", name).WithHint("copy the file again, and compare its SHA-256")
+		return nil, refusal(path, "the bundle is incomplete or damaged: cannot read %s from it", name).WithHint("copy the file again, and compare its SHA-256")
 	}
 	manifest, err := next(ManifestFile, maxManifest)
 	if err != nil {

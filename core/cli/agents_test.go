@@ -238,7 +238,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 	}
 	a.Server.Close()
 	a.opened = nil
-	if _, errOut, exit := a.run("stop", "db"); exit != fault.Unreachable || a.opened != nil || !strings.Contains(errOut, `"db" is only a prefix of db-90`) {
+	if _, errOut, exit := a.run("stop", "db"); exit != fault.Unreachable || a.opened != nil || !strings.Contains(errOut, `"db" may be short for db-90`) {
 		t.Errorf("exit %d, opened %v: %s", exit, a.opened, errOut)
 	}
 	if _, errOut, exit := a.run("stop", "web-1"); exit != fault.Usage || a.opened != nil {

@@ -18,8 +18,8 @@ import (
 func auditCommand() *command.Command {
 	return &command.Command{Name: "audit", Group: groupAdmin, Summary: "show the plane's audit log, or verify it",
 		Flags: append(command.JSONFlags(true),
-			command.DurationFlag("since", "only entries of the last `D`", 0),
-			&ufcli.StringFlag{Name: "machine", Usage: "only entries about `MACHINE`; a deleted machine needs its ID"}),
+			command.DurationFlag("since", "only entries that are newer than `D`, such as 24h", 0),
+			&ufcli.StringFlag{Name: "machine", Usage: "only entries about `MACHINE`; for a deleted machine, give its ID"}),
 		Run: auditList,
 		Verbs: []*command.Command{{Name: "verify", Summary: "verify the hash chain of the audit log",
 			Help: `fleet computes the whole chain again and compares it with the last entry that it

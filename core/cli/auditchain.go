@@ -71,7 +71,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 		return auditBroken("entry %d has changed since the previous verification", c.known.Seq)
 	}
 	return fault.New(fault.Failure, "audit_pruned", "the plane's operator removed the audit entries up to %d, but this computer has verified them only up to %d", c.removed.Seq, c.known.Seq).
-		WithHint("ask the operator for the exported file if you need these entries, and accept the log with fleet audit verify --reset")
+		WithHint("if you need the removed entries, ask the operator for the exported file; to accept the log without them, run fleet audit verify --reset")
 }
 
 // end verifies that the log is complete. "head" is the entry that the plane reports as its newest.

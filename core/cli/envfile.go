@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-const envFileUsage = "read variables from the K=V lines of `FILE`, or - for standard input; quotes and # after = are part of the value"
+const envFileUsage = "read variables from the K=V lines of `FILE` (- for standard input); a value is taken literally, including quotes and #"
 
 // maxEnvFile is the maximum size of an --env-file, in bytes.
 const maxEnvFile = 1 << 20

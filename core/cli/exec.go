@@ -46,7 +46,7 @@ With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instea
 it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
 		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(), FailureExit: fault.ExecFailure,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal; includes -i"},
+			&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal; implies -i"},
 			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
 			forwardAgentFlag(), workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
@@ -242,7 +242,7 @@ func execRequest(c *command.Call) (*wire.SessionRequest, error) {
 
 func shellCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "shell", Group: groupReach, Args: "MACHINE", Summary: "open a login shell on a machine",
-		Help: "Type Enter ~ . to disconnect. The shell continues, and fleet attach returns to it. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
+		Help: "To disconnect, press Enter and then type ~. (a tilde and a period). The shell keeps running, and you can return to it with fleet attach. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
 		Min:  1, Max: 1, FailureExit: fault.ExecFailure,
 		Flags: []ufcli.Flag{forwardAgentFlag(), workspaceFlag(), dirFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
@@ -275,7 +275,7 @@ machine keeps the last 64 MiB of a running session. It keeps the latest ended se
 week. While somebody follows a command, as fleet exec does, the command waits at that limit
 until its output is read, so that no output is lost.
 
-On a terminal, or with -i, fleet passes input to the session, and Enter ~ . disconnects. An
+On a terminal, or with -i, fleet passes input to the session, and Enter followed by ~. disconnects. An
 interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
 		Min: 2, Max: 2, FailureExit: fault.ExecFailure,
 		Flags: []ufcli.Flag{
@@ -288,7 +288,7 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 				return err
 			}
 			if c.Int64("from") < -1 {
-				return fault.Usagef("--from must be 0 or more, or -1, not %d", c.Int64("from"))
+				return fault.Usagef("--from %d is invalid: give an offset of 0 or more, or -1 for new output only", c.Int64("from"))
 			}
 			return with(ctx, c, reach, func(o *fanout.One, t Target, a *agentclient.Client) error {
 				id := c.Arg(1)
@@ -305,7 +305,7 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 						return nil, err
 					}
 					if c.Bool("forward-agent") && input {
-						c.Notef("if the session started without -A, run this in it: export SSH_AUTH_SOCK=%s", command.Quote(env["SSH_AUTH_SOCK"]))
+						c.Notef("if the session started without -A, run this command in the session: export SSH_AUTH_SOCK=%s", command.Quote(env["SSH_AUTH_SOCK"]))
 					}
 					defer stop()
 					exit, _, err := a.Attach(ctx, id, c.Int64("from"), at)
@@ -381,7 +381,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 		c.Notef("\nfleet: %s\nto return: %s", cause, attachLine(c, t, *with.session))
 		return nil
 	case cause != nil:
-		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("%s returns to it", attachLine(c, t, *with.session))
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("to return to the session, run: %s", attachLine(c, t, *with.session))
 	}
 	switch f := fault.Of(err); {
 	case err != nil && f.Code == agentclient.CodeInputLost:

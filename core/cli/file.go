@@ -23,7 +23,7 @@ import (
 func fileCommand(reach Reach) *command.Command {
 	match := &ufcli.StringFlag{Name: "if-match", Usage: "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"}
 	group := &command.Command{Name: "file", Group: groupReach, Summary: "read and write the files of a machine",
-		Help: "A relative path, or one with ~/, starts in the account's home directory. With -w, a relative path starts in the workspace. " +
+		Help: "A relative path starts in the account's home directory, as does a path that begins with ~/. With -w, a relative path starts in the workspace. " +
 			"A file is written completely or not at " +
 			"all: after an interruption or on a full disk, it keeps its old content.",
 		Sub: []*command.Command{
@@ -40,7 +40,7 @@ func fileCommand(reach Reach) *command.Command {
 				Run: onPath(reach, checkCat, fileCat)},
 			{Name: "write", Args: "MACHINE:PATH", Summary: "write standard input to a file", Min: 1, Max: 1,
 				Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, its target is written. " +
-					"merge-json reads a JSON object and replaces the members with the same names in the existing object. If either " +
+					"With --on-conflict merge-json, the members of the input are added to the file and replace members with the same names. If the input or the file " +
 					"is not a JSON object, nothing changes.",
 				Flags: append(command.JSONFlags(false),
 					&ufcli.StringFlag{Name: "mode", Usage: "set the octal `MODE`"},
@@ -69,7 +69,7 @@ func onPath(reach Reach, check func(c *command.Call, path string) error, do file
 			word := strings.Trim(c.Arg(0), ":")
 			f := fault.Usagef("%q is not MACHINE:PATH", c.Arg(0))
 			if check == nil { // commands without check() accept an empty PATH
-				return f.WithHint("write %s: for the home directory on the machine", printable.Line(word))
+				return f.WithHint("for the home directory on the machine, add a colon after the machine's name (%s:)", printable.Line(word))
 			}
 			return f.WithHint("write MACHINE:PATH, such as %s", command.Quote("box:"+word))
 		}
@@ -227,7 +227,7 @@ func fileRm(ctx context.Context, c *command.Call, _ fanout.Machine, a *agentclie
 		if c.IsSet("w") {
 			args = []string{"-w", c.String("w"), c.Arg(0)}
 		}
-		return f.WithHint("fleet file rm -r %s removes it with all its contents", command.Quote(args...))
+		return f.WithHint("to remove the directory with all its contents, run: fleet file rm -r %s", command.Quote(args...))
 	}
 	return err
 }

@@ -54,7 +54,7 @@ must then have the header "Authorization: Bearer TOKEN". All other requests, and
 of browsers, are refused.`,
 		Min: 2, Max: -1, Flags: append(command.JSONFlags(false),
 			&ufcli.BoolFlag{Name: "reverse", Aliases: []string{"R"}, Usage: "listen on the machine, and connect to TARGET on this computer"},
-			&ufcli.StringFlag{Name: "session", Usage: "end when `SESSION` on the machine ends"}),
+			&ufcli.StringFlag{Name: "session", Usage: "stop forwarding when `SESSION` on the machine ends"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			var specs []forwardSpec
 			var reverse []reverseSpec
@@ -149,7 +149,7 @@ func parseForward(word string) (forwardSpec, error) {
 		port, target, ok := strings.Cut(after, ":")
 		n, isPort := number(port)
 		if !ok || !isPort {
-			return bad("PORT, a number from 0 to 65535, must follow BIND")
+			return bad("BIND must be followed by a PORT from 0 to 65535")
 		}
 		s.port, rest = n, target
 	}
@@ -172,7 +172,7 @@ func notTarget(t string) string {
 	case ok && host != "" && err == nil:
 		return fmt.Sprintf("TARGET is always on the machine itself, so omit the host %q", host)
 	}
-	return fmt.Sprintf("TARGET must be a port, the path of a UNIX socket, or agent, not %q", t)
+	return fmt.Sprintf("TARGET %q is invalid: it must be a port, the path of a UNIX socket, or the word agent", t)
 }
 
 const (

@@ -62,7 +62,7 @@ func scopeFlag() ufcli.Flag {
 func confirmFlags() []ufcli.Flag {
 	return []ufcli.Flag{
 		&ufcli.StringSliceFlag{Name: "fingerprint", Usage: "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"},
-		command.ChoiceFlag("trust", "confirm host keys by `EVIDENCE`: known_hosts or cert-authority", "", nil, "known_hosts", "cert-authority"),
+		command.ChoiceFlag("trust", "accept `EVIDENCE` as confirmation of a host key: known_hosts or cert-authority", "", nil, "known_hosts", "cert-authority"),
 	}
 }
 
@@ -151,9 +151,9 @@ labels stay.`,
 			&ufcli.StringSliceFlag{Name: "label", Usage: machineLabelUsage},
 			scopeFlag(),
 			&ufcli.StringFlag{Name: "service-manager", Usage: "service manager plugin `NAME`", Value: "auto"},
-			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signed statements the machine accepts"},
+			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures the machine accepts"},
 			&ufcli.StringFlag{Name: "listen", Usage: "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"},
-			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine here from another plane; after a reinstall, delete the old machine of the same name"},
+			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"},
 			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask before replacing a machine; this flag does not imply --replace"},
 			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
 			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
@@ -167,7 +167,7 @@ const (
 )
 
 func approveCommand() *command.Command {
-	return &command.Command{Name: "approve", Group: groupMachine, Args: "CODE", Summary: "admit the machine that shows a code", Min: 1, Max: 1,
+	return &command.Command{Name: "approve", Group: groupMachine, Args: "CODE", Summary: "admit the machine that shows CODE", Min: 1, Max: 1,
 		Help: `agentd enroll shows the code on the machine. fleet first shows what the machine reports
 about itself. Nothing proves that report, so compare it with the machine that you
 expect. The machine will belong to you. Without a terminal, --yes is required.`,
@@ -178,7 +178,7 @@ expect. The machine will belong to you. Without a terminal, --yes is required.`,
 }
 
 func denyCommand() *command.Command {
-	return &command.Command{Name: "deny", Group: groupMachine, Args: "CODE", Summary: "refuse the machine that shows a code", Min: 1, Max: 1,
+	return &command.Command{Name: "deny", Group: groupMachine, Args: "CODE", Summary: "refuse the machine that shows CODE", Min: 1, Max: 1,
 		Flags: command.JSONFlags(false)}
 }
 
@@ -252,7 +252,7 @@ runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
 
 PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
-			{Name: "ls", Summary: "list every searched path, and why a file was accepted or rejected", Flags: command.JSONFlags(false)},
+			{Name: "ls", Summary: "list the paths searched for plugins, and why each file was accepted or rejected", Flags: command.JSONFlags(false)},
 			{Name: "install", Args: "FILE", Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256", Min: 1, Max: 1,
 				Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "system", Usage: "install for all users of this computer; needs root"})},
 			{Name: "rm", Args: "PLUGIN", Summary: "remove a vendor's plugin", Min: 1, Max: 1,
@@ -285,7 +285,7 @@ func artifactCommand(version string) *command.Command {
 					&ufcli.StringFlag{Name: "arch", Usage: "`GOARCH` of the programs: amd64 or arm64", Required: true},
 					&ufcli.StringFlag{Name: "as", Usage: "`VERSION` of the artifact", Value: version},
 					&ufcli.StringFlag{Name: "out", Usage: "`DIR` to write to", Value: "artifacts"},
-					&ufcli.StringSliceFlag{Name: "with", Usage: "add a vendor's probe or service manager `FILE`; may be given more than once"},
+					&ufcli.StringSliceFlag{Name: "with", Usage: "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"},
 					&ufcli.StringFlag{Name: "sign-key", Usage: "sign with the private key `FILE`", EnvVars: []string{"FLEET_SIGN_KEY"}, Required: true})},
 			{Name: "bundle", Summary: "write one file that enrolls or updates a machine without SSH",
 				Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
@@ -301,6 +301,6 @@ fleet-join.sh updates the agent.`,
 					&ufcli.StringFlag{Name: "out", Usage: "`FILE` to write", Value: "fleet-join.sh"},
 					&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"})},
 			{Name: "verify", Args: "MANIFEST", Summary: "verify the signature and the archive of an artifact", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
-			{Name: "trust", Args: "PUBLIC-KEY-FILE", Summary: "trust artifacts that a key signs", Min: 1, Max: 1},
+			{Name: "trust", Args: "PUBLIC-KEY-FILE", Summary: "trust the artifacts that are signed with a key", Min: 1, Max: 1},
 		}}
 }

@@ -188,7 +188,7 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 		return doc, no("%s", err)
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return doc, no("there is more data after it")
+		return doc, no("the input has extra data after the JSON value")
 	}
 	if doc.Schema != wire.SchemaLinks {
 		return doc, no("its schema is %q", doc.Schema)
@@ -198,7 +198,7 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 		l := &doc.Links[i]
 		switch {
 		case !wire.IsMachineID(l.Machine) || seen[l.Machine]:
-			return doc, no("link %d: %q is not a machine ID, or is a duplicate", i+1, l.Machine)
+			return doc, no("link %d: the machine ID %q is invalid or appears twice", i+1, l.Machine)
 		case l.Name != "" && wire.CheckName(l.Name) != nil:
 			return doc, no("link %d: %q: %s", i+1, l.Name, wire.ErrName)
 		case l.Host == "" || strings.HasPrefix(l.Host, "-") || clean(l.Host) != l.Host:

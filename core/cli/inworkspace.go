@@ -15,7 +15,7 @@ import (
 
 // workspacePathFlag returns the -w flag for the commands that work on files.
 func workspacePathFlag() ufcli.Flag {
-	return &ufcli.StringFlag{Name: "w", Aliases: []string{"workspace"}, Usage: "start relative paths on a machine in `WORKSPACE`"}
+	return &ufcli.StringFlag{Name: "w", Aliases: []string{"workspace"}, Usage: "treat paths on the machine as relative to `WORKSPACE`, unless they are absolute"}
 }
 
 // checkWorkspaceFlag rejects an invalid or empty -w. Otherwise, an unset variable in a script would silently

@@ -58,7 +58,7 @@ func materialFlags(more ...ufcli.Flag) []ufcli.Flag {
 		&ufcli.BoolFlag{Name: "status", Usage: "show the current or last rotation, and change nothing"},
 		&ufcli.BoolFlag{Name: "resume", Usage: "wait for the current rotation, and start no new one"},
 		&ufcli.BoolFlag{Name: "abort", Usage: "return to the previous version"},
-		&ufcli.StringSliceFlag{Name: "leave", Usage: "do not wait for `MACHINE`, an exact ID or name; more can follow as arguments"},
+		&ufcli.StringSliceFlag{Name: "leave", Usage: "do not wait for `MACHINE`, an exact ID or name; more machines can follow as arguments"},
 		command.DurationFlag("timeout", "give up after `D`; 0 means no limit", rollWait))
 }
 
@@ -259,8 +259,8 @@ func drill(ctx context.Context, c *command.Call, p *planeclient.Client) error {
 	case r.State != wire.RotationDrilled:
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case n > 0:
-		return fault.New(fault.Partial, "stragglers", "%s did not take part in the drill: %s", many(n, "caller", "callers"), names(r.Missed)).
-			WithHint("a real rotation waits for them, unless --leave names them")
+		return fault.New(fault.Partial, "stragglers", "%s did not take part in the drill: %s", many(n, "machine or other client", "machines or other clients"), names(r.Missed)).
+			WithHint("a real rotation would wait for them, unless you skip them with --leave")
 	}
 	return nil
 }
@@ -437,7 +437,7 @@ func showStragglers(w *command.Text, word string, all []wire.RotationStraggler) 
 			w.Printf(", last check %s", s.LastCheck)
 		}
 		if s.Uses > 0 {
-			w.Printf(", %s of the retiring version", many(int(s.Uses), "use", "uses"))
+			w.Printf(", %s of the version that is being replaced", many(int(s.Uses), "use", "uses"))
 		}
 		if s.Left {
 			w.Printf("  (named with --leave)")

@@ -16,7 +16,7 @@ func muxCommand() *command.Command {
 	return &command.Command{Name: "mux", Group: groupTools, Summary: "manage shared SSH connections",
 		Help: "A command that connects to a machine from a terminal starts a background process. That process keeps the SSH " +
 			"connection for the next commands, and ends after ten idle minutes. Without a terminal, for example under cron, a " +
-			"command uses a running process but starts none. --no-mux turns sharing off for one command. The process also " +
+			"command uses that process if it is running, but does not start it. --no-mux turns sharing off for one command. The process also " +
 			"updates machines; see fleet help update.",
 		Sub: []*command.Command{
 			{Name: "start", Summary: "start the process that shares connections", Flags: command.JSONFlags(false), Run: muxStart},
@@ -128,7 +128,7 @@ func updateWords(u wire.MuxUpdate) string {
 		wire.UpdateDeferred:  "the update from %s to %s is deferred",
 		wire.UpdateRunning:   "is being updated from %s%.0s",
 		wire.UpdateDone:      "was updated from %s to %s",
-		wire.UpdateHeld:      "runs %s; %s failed there or was rolled back; use fleet update or fleet install to retry it",
+		wire.UpdateHeld:      "runs %s; the update to %s failed or was rolled back; use fleet update or fleet install to retry it",
 		wire.UpdateFailed:    "cannot be updated from %s to %s",
 	}[u.State]
 	if words == "" {

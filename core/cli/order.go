@@ -41,8 +41,8 @@ expired. An interrupted order was started, but its result is not known.`,
 		Sub: []*command.Command{
 			orderSubmitCommand(), orderListCommand(),
 			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow(reach),
-				Help: "The plane does not know the command of an order. The computer on which the order was submitted keeps it for 30 days. " +
-					"Elsewhere, fleet asks a linked machine over SSH. The machine keeps up to 8 KiB of the command, as long as its output."},
+				Help: "The plane does not know the command of an order. The computer on which the order was submitted keeps the command for 30 days. " +
+					"On other computers, fleet asks the machine over SSH, if it is linked. The machine keeps up to 8 KiB of the command until it removes the order's output."},
 			orderWaitCommand(),
 			{Name: "cancel", Args: "ORDER", Summary: "cancel an order that waits", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderCancel,
 				Help: "An order that the machine has already claimed cannot be cancelled. To end its command, use fleet kill."},
@@ -75,7 +75,7 @@ command, or 255 if it did not run or fleet itself failed.`,
 		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(),
 		Flags: append(append(command.JSONFlags(true),
 			&ufcli.StringFlag{Name: "id", Usage: "`ID` of the order (default: a random one)"},
-			&ufcli.StringFlag{Name: "replaces", Usage: "cancel waiting orders with the same `KEY`"},
+			&ufcli.StringFlag{Name: "replaces", Usage: "cancel the waiting orders that were submitted with the same --replaces `KEY`"},
 			&ufcli.BoolFlag{Name: "alone", Usage: "run only while nothing else runs on the machine"},
 			workspaceFlag(), dirFlag(),
 			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
@@ -227,7 +227,7 @@ func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 		}
 	}
 	if !addressed && local == nil {
-		local = fault.Of(err).WithHint("without the scope read, use the exact name of a machine that is linked or known to fleet host audience")
+		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; otherwise, use the exact name of a machine that is linked or was recorded with fleet host audience")
 	}
 	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
 }

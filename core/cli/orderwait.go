@@ -61,7 +61,7 @@ func AwaitOrder(ctx context.Context, client *planeclient.Client, o wire.OrderRec
 		case ctx.Err() != nil:
 			return o, fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the order was not cancelled").WithHint("fleet order wait %s", command.Quote(orderName(o)))
 		case within.Err() != nil:
-			return o, fault.New(fault.NotYet, "not_yet", "after %v the order %s has not ended: it is %s", limit, orderName(o), orderState(o))
+			return o, fault.New(fault.NotYet, "not_yet", "the order %[2]s has not ended within %[1]v: it is %[3]s", limit, orderName(o), orderState(o))
 		case fault.Of(err).Exit != fault.Unreachable:
 			return o, err
 		}
@@ -95,7 +95,7 @@ func orderRemedy(o wire.OrderRecord) string {
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
-			"without SSH: run agentd id --audience on the machine, and then pass its output as VALUE on your computer: fleet host audience " + name + " VALUE"
+			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}

@@ -63,10 +63,10 @@ func greet(ctx context.Context, c *command.Call) error {
 	default:
 		f := fault.Of(err)
 		if within.Err() != nil {
-			f = fault.New(fault.Unreachable, f.Code, "the plane has not answered within %s", greetWithin).WithHint("fleet overview waits longer")
+			f = fault.New(fault.Unreachable, f.Code, "the plane has not answered within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
 		}
 		command.PrintError(c.Stdout.Raw(), "fleet", f)
-		c.Stdout.Printf("Machines with a link work without the plane: fleet host ls\n")
+		c.Stdout.Printf("You can still use linked machines without the plane. To list them: fleet host ls\n")
 	}
 	_, err := c.Stdout.Printf("fleet help lists the commands.\n")
 	return err
@@ -139,7 +139,7 @@ func concerns(doc wire.Overview) (rows [][]string) {
 		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
 	}
 	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
-	add(doc.FailedOrders > 0, many(doc.FailedOrders, "order", "orders")+" failed within a day", "fleet order ls")
+	add(doc.FailedOrders > 0, many(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls")
 	for _, r := range []struct{ kind, verb string }{{wire.MaterialGate, "gate"}, {wire.MaterialURL, "url"}, {wire.MaterialTrust, "ca"}} {
 		if n := doc.Stragglers[r.kind]; n > 0 {
 			add(true, "a rotation waits for "+many(n, "machine", "machines"), "fleet rotate "+r.verb+" --status")

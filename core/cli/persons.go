@@ -46,10 +46,10 @@ can log in again and need new tokens.`,
 				Help:  "First give the person's machines to somebody else with fleet transfer.",
 				Flags: command.JSONFlags(false), Run: personChange((*planeclient.Client).RemovePerson)},
 			{Name: "key", Summary: "manage SSH keys: your own or, as an owner, those of all persons", Sub: []*command.Command{
-				{Name: "add", Args: "NAME FILE", Summary: "add the public key in FILE, or on standard input with -", Min: 2, Max: 2,
+				{Name: "add", Args: "NAME FILE", Summary: "add the public key in FILE; use - for standard input", Min: 2, Max: 2,
 					Flags: command.JSONFlags(false), Run: personKeyAdd},
 				{Name: "ls", Args: "NAME", Summary: "list a person's keys", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: personKeyList},
-				{Name: "rm", Args: "NAME FINGERPRINT", Summary: "remove a key, and end its login sessions", Min: 2, Max: 2,
+				{Name: "rm", Args: "NAME FINGERPRINT", Summary: "remove a key, and end the login sessions that were started with it", Min: 2, Max: 2,
 					Flags: command.JSONFlags(false), Run: personKeyRemove},
 			}},
 		}}
@@ -183,7 +183,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 			used = "last used " + k.LastUsed.String()
 		}
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
-			used += ", can sign changes starting at " + k.VouchesAt.String()
+			used += ", cannot sign changes until " + k.VouchesAt.String()
 		}
 		line("key", "%s %s, %s", clean(k.Type), clean(k.Fingerprint), used)
 	}
@@ -235,7 +235,7 @@ func sayChanged(c *command.Call, did wire.PersonChanged) error {
 		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", shown(s.Name, s.Machine), s.Key, command.Quote(shown(s.Name, s.Machine)))
 	}
 	if did.MoreSignerOn > 0 {
-		c.Notef("%d more machines accept orders that were signed with these keys; fleet signers ls lists the keys of a machine", did.MoreSignerOn)
+		c.Notef("%d more machines still accept orders signed with this person's keys; fleet signers ls lists the keys of a machine", did.MoreSignerOn)
 	}
 	if did.Machines > 0 {
 		c.Notef("machines that this person still owns: %d; fleet transfer gives the machines to somebody else", did.Machines)

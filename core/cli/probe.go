@@ -54,7 +54,7 @@ func probeOverSSH(ctx context.Context, o *fanout.One, _ Target, a *agentclient.C
 	s, err := a.Probe(ctx)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			err = fault.New(fault.NotYet, "not_yet", "after %v %s has not answered", limit, o.Label())
+			err = fault.New(fault.NotYet, "not_yet", "%[2]s has not answered within %[1]v", limit, o.Label())
 		}
 		return fanout.Outcome{}, err
 	}

@@ -31,11 +31,11 @@ func requireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 func whenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "the agent is " + clean(lifecycleWords(m.Lifecycle)) + ", and answers when it runs again"
+		return "the agent is " + clean(lifecycleWords(m.Lifecycle)) + " and will answer when it runs again"
 	case m.Presence != wire.Present:
-		return "the machine is not present, and answers when it reaches the plane"
+		return "the machine has not checked in recently and will answer when it reaches the plane"
 	}
-	return "the machine answers after its next check"
+	return "the machine will answer after its next check"
 }
 
 // awaitAnswer waits until the machine answers a pending request or --timeout expires.
@@ -46,7 +46,7 @@ func awaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, answered fu
 	limit := o.Span("timeout")
 	m, err := await(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
-		return fault.New(f.Exit, f.Code, "after %v %s has not answered: %s", limit, o.Label(), whenAnswered(m))
+		return fault.New(f.Exit, f.Code, "%[2]s has not answered within %[1]v: %[3]s", limit, o.Label(), whenAnswered(m))
 	}
 	return err
 }

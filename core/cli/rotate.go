@@ -107,7 +107,7 @@ func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 		func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, o.ID) })
 	switch {
 	case err == nil && o.String("kind") != "" && m.Credential.Kind != o.String("kind"):
-		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s has a credential of kind %s",
+		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s now has a credential of kind %s",
 			shown(m.Name, m.ID), m.Credential.Kind)
 	case err == nil:
 		return rotated(m, ""), nil
@@ -195,18 +195,18 @@ func whatFor(m wire.Machine) (words, hint string) {
 	case b != nil && b.Code == "certificate_unusable":
 		return "it " + b.Detail, remedyOf(*b, shown(m.Name, m.ID))
 	case b != nil:
-		return "it cannot write its next secret: " + b.Detail, remedyOf(*b, shown(m.Name, m.ID))
+		return "it cannot save its new credential: " + b.Detail, remedyOf(*b, shown(m.Name, m.ID))
 	case behind(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "it is stopped, and rotates after it is started", "fleet start " + name
+		return "it is stopped and will rotate after it is started", "fleet start " + name
 	case m.Presence == wire.Never:
-		return "it has never checked in, and rotates after its first check", stays
+		return "it has never checked in and will rotate after its first check", stays
 	case m.Presence != wire.Present:
-		return "it is absent, and rotates when it is back", stays
+		return "it is absent and will rotate when it is back", stays
 	}
-	return "it rotates with one of its next checks", stays
+	return "it will rotate during one of its next checks", stays
 }
 
 func notRotated(m wire.Machine, limit time.Duration) error {
@@ -215,5 +215,5 @@ func notRotated(m wire.Machine, limit time.Duration) error {
 	if behind(m) {
 		code = wire.CodeBehind
 	}
-	return fault.New(fault.NotYet, code, "after %v %s has not rotated: %s", limit, shown(m.Name, m.ID), clean(words)).WithHint("%s", clean(hint))
+	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, shown(m.Name, m.ID), clean(words)).WithHint("%s", clean(hint))
 }

@@ -220,7 +220,7 @@ func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	case r.State == wire.RotationRunning && r.Step == wire.StepWiden && !r.Back:
 		trouble := ""
 		if !s.named(r.ToValue) {
-			trouble = "if that URL belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
+			trouble = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
 		} else if err := s.reach(ctx, r.ToValue); err != nil {
 			trouble = err.Error()
 		}

@@ -17,7 +17,7 @@ func signersCommand() *command.Command {
 	flags := func(more ...ufcli.Flag) []ufcli.Flag {
 		return append(append(command.JSONFlags(true), more...), SignersSpec.Flags()...)
 	}
-	return &command.Command{Name: "signers", Group: groupOrders, Summary: "manage the SSH keys whose orders machines accept",
+	return &command.Command{Name: "signers", Group: groupOrders, Summary: "manage the SSH keys that may sign orders for machines",
 		Help: `A machine runs an order only if one of its signers signed it. A signer can also sign a new URL
 or root certificate of the plane (fleet rotate url, fleet rotate ca), unless it was added with
 --orders-only. The plane cannot change the signers, so these commands connect over SSH.`,
@@ -25,7 +25,7 @@ or root certificate of the plane (fleet rotate url, fleet rotate ca), unless it 
 			{Name: "ls", Args: "MACHINE…|SELECTOR", Summary: "list the signers of machines", Max: -1, Flags: flags()},
 			{Name: "add", Args: "MACHINE…|SELECTOR", Summary: "add your login key, or the keys in a file", Max: -1,
 				Flags: flags(&ufcli.StringFlag{Name: "key", Usage: "public keys in `FILE`, one per line, or - for standard input"},
-					&ufcli.BoolFlag{Name: "orders-only", Usage: "the keys can sign orders, but not the plane's URL and root certificate"}),
+					&ufcli.BoolFlag{Name: "orders-only", Usage: "let the keys sign orders, but not a new URL or root certificate of the plane"}),
 				Help: "Use --orders-only for the key of a script or a CI system."},
 			{Name: "rm", Args: "MACHINE…|SELECTOR --key FINGERPRINT", Summary: "remove a signer from machines", Max: -1,
 				Flags: flags(&ufcli.StringSliceFlag{Name: "key", Usage: "`FINGERPRINT` of the key, SHA256:…; may be given more than once"}),

@@ -23,7 +23,7 @@ import (
 // plane URLs that the statement applies to. fleet therefore checks both before signing.
 
 func alsoFlag() ufcli.Flag {
-	return &ufcli.StringSliceFlag{Name: "also", Usage: "another `URL` of this plane that fleet does not know yet; can be repeated"}
+	return &ufcli.StringSliceFlag{Name: "also", Usage: "confirm that `URL` also belongs to this plane; may be given more than once"}
 }
 
 // also returns the normalized URLs from the --also flags.

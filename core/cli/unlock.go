@@ -122,7 +122,7 @@ func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string)
 	if len(late) == 0 {
 		return
 	}
-	c.Notef("some of these keys were added less than a day before the lock; if %s did not add them, remove them:", name)
+	c.Notef("the following keys were added less than a day before the lock; remove any that %s did not add:", name)
 	for _, fp := range late {
 		c.Notef("  fleet person key rm %s %s", name, command.Quote(fp))
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 func fileWatchCommand(reach Reach) *command.Command {
-	return &command.Command{Name: "watch", Args: "MACHINE:[PATH]", Summary: "print the changes in a directory or to a file", Min: 1, Max: 1,
+	return &command.Command{Name: "watch", Args: "MACHINE:[PATH]", Summary: "watch a directory or a file, and print its changes", Min: 1, Max: 1,
 		Help: `fleet prints a line for each change: created, modified, written (a file that was open for
 writing was closed), attributes, removed, or renamed. It prints changes in order, and misses
 none after it prints "ready" on standard error. When you read a line, the file may have changed

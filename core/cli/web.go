@@ -41,11 +41,11 @@ func runWeb(ctx context.Context, c *command.Call) error {
 			qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 		}
 		if plane.RootsPEM() != "system" && verified != nil {
-			c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate")
-			c.Notef("there, and continue only if its SHA-256 fingerprint is:")
+			c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate in")
+			c.Notef("the browser, and continue only if its SHA-256 fingerprint is:")
 			c.Notef("  %x", sha256.Sum256(verified.Raw))
 		}
-		c.Notef("open this in your browser, before %s:", link.ExpiresAt)
+		c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt)
 		_, err := c.Stdout.Println(link.URL)
 		return err
 	})

@@ -23,7 +23,7 @@ import (
 const maxScript = 1 << 20
 
 func workspaceCommand(reach Reach) *command.Command {
-	envFile := &ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage + "; scripts and git get the variables, which are not stored"}
+	envFile := &ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage + "; the variables are passed to the scripts and to git, but are not stored"}
 	return &command.Command{Name: "workspace", Group: groupReach, Summary: "manage directories with checkouts and scripts",
 		Help: "fleet exec -w runs a command in a workspace. Before that, the machine checks that every checkout exists and has the " +
 			"right origin, and runs the prepare script. If one of these fails, the command does not start. fleet never resets " +
@@ -74,7 +74,7 @@ FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed
 					})
 				}},
 			{Name: "rm", Args: "MACHINE NAME", Summary: "run the cleanup script, and delete a workspace with all its files", Min: 2, Max: 2,
-				Help:  "This is refused while a session runs in the workspace. The output of ended sessions is deleted too. If the cleanup script fails, fleet reports that and deletes the workspace anyway.",
+				Help:  "A workspace cannot be removed while a session runs in it. The output of ended sessions is deleted too. If the cleanup script fails, fleet reports that and deletes the workspace anyway.",
 				Flags: append(command.JSONFlags(false), envFile),
 				Run: func(ctx context.Context, c *command.Call) error {
 					if err := wire.CheckWorkspaceName(c.Arg(1)); err != nil {
@@ -117,7 +117,7 @@ func envOf(c *command.Call) (map[string]string, error) {
 
 // notUTF8 is the shared ending of the warnings about invalid UTF-8 in a script or a variable. Workspace
 // requests can carry only UTF-8.
-const notUTF8 = "is not UTF-8 text, so the machine gets U+FFFD for each invalid byte; save the file as UTF-8"
+const notUTF8 = "is not UTF-8 text, so each invalid byte is sent to the machine as the replacement character U+FFFD; save the file as UTF-8"
 
 func workspaceRequest(c *command.Call) (*wire.WorkspaceRequest, error) {
 	if err := wire.CheckWorkspaceName(c.Arg(1)); err != nil {

@@ -39,7 +39,7 @@ func (r *run) refuseClone(ctx context.Context) error {
 	allNew := l.Host != "" && newID && r.o.Name != "" && r.o.Name != row.Name
 	if row.CloneSuspected || allNew && Running(row) {
 		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which seems to run on another host too", r.o.Host, row.Name, row.ID).
-			WithHint("if this host is a copy, run this on the host, and install again: %s\nif this host is the original, run: %s",
+			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
 				r.agentdCommand("uninstall"), r.hostCommand("host", "link", row.ID))
 	}
 	return nil

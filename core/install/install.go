@@ -255,7 +255,7 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 	if p, ok := r.Plane.(EnrollingPlane); ok {
 		if r.found.credential { // the machine is already admitted, and looking up its record requires a login
 			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", r.o.Host).
-				WithHint("fleet login %s, and then run this again", r.PlaneURL)
+				WithHint("log in with fleet login %s, and then run this command again", r.PlaneURL)
 		}
 		p.Introduce(wire.EnrollReport{Host: r.facts.HostName, Account: r.facts.User, OS: r.facts.GOOS, Arch: r.facts.GOARCH,
 			Version: r.art.Manifest.Version, Scope: r.scope, ServiceManager: r.managerName()})

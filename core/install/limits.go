@@ -45,7 +45,7 @@ func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed boo
 	}
 	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{file}, Body: limitsScript})
 	if err != nil {
-		return false, fmt.Errorf("cannot read the limits of the login: %w", err)
+		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
 	if !strings.Contains(string(out), "DefaultLimit") {
 		r.Notef("cannot read the limits of the login or of systemd; the limits of the service stay as they are")

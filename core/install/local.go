@@ -54,8 +54,8 @@ func (l Local) with(ctx context.Context, do func(*run) error) (*wire.Install, er
 
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
-	wire.CodeDeferred: "run this again later; as an order, submit it with --alone, so that it waits until nothing else runs",
-	wire.CodeRevoked:  "to admit the machine again, run the bundle with sh",
+	wire.CodeDeferred: "run this again later; if you run it as an order, submit the order with --alone, so that it waits until nothing else runs",
+	wire.CodeRevoked:  "to admit the machine again, run the bundle as a shell script, such as sh fleet-join.sh",
 	"work_left":       "--accept-lost-work uninstalls anyway",
 }
 
@@ -101,7 +101,7 @@ func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install,
 				WithHint("%s", r.agentdCommand("start"))
 		case r.record == nil:
 			return fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
-				WithHint("to finish the installation, run the bundle with sh")
+				WithHint("to finish the installation, run the bundle as a shell script, such as sh fleet-join.sh")
 		}
 		st, err := r.status(ctx, nil)
 		if st.Credential == wire.CredentialRevoked {

@@ -14,5 +14,5 @@ func (r *run) keepLogin(ctx context.Context) (note string, err error) {
 	if err != nil || res.LoginErr() == nil {
 		return "", err
 	}
-	return "orders do not get the environment variables from this SSH login: " + res.LoginErr().Error(), nil
+	return "cannot save the environment variables of this SSH login, so orders will not get them: " + res.LoginErr().Error(), nil
 }

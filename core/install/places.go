@@ -32,7 +32,7 @@ func (s sites) in(scope string) (place.Dirs, error) {
 }
 
 func errRival(host, data string) error {
-	return fault.New(fault.Refused, "other_host", "the agent in %s runs on %s, which shares this home directory", data, printable.Line(host)).
+	return fault.New(fault.Refused, "other_host", "the agent in %s runs on another host, %s, that shares this home directory", data, printable.Line(host)).
 		WithHint("give each host its own /etc/machine-id, or install with --scope system")
 }
 
@@ -113,7 +113,7 @@ func (r *run) claim(ctx context.Context) error {
 // progress line.
 func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
 	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
-		return "; the host's OS machine ID has changed, and the host keeps its installation in " + r.dirs.Data, nil
+		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + r.dirs.Data, nil
 	}
 	if len(others) == 0 || r.scope != place.User {
 		return "", nil
@@ -124,11 +124,11 @@ func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, e
 		_, err = r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.HostFile), hostOf(r.facts).Line(), 0o600, false)
 	}
 	if err != nil {
-		return "", fmt.Errorf("cannot record that the home is shared: %w", err)
+		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)
 	}
-	note = "; the home is shared with another host's installation in "
+	note = "; the home directory is shared with another host, whose installation is in "
 	if i := slices.IndexFunc(others, func(c place.Candidate) bool { return c.Last.Digest == "" }); i >= 0 {
-		return note + others[i].Data + "; update that machine, because an old agent can start on the wrong host", nil
+		return note + others[i].Data + "; update that machine, because its agent is old and might start on the wrong host", nil
 	}
 	return note + others[0].Data, nil
 }

@@ -56,7 +56,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 	}
 	if scope == place.System {
 		if f.UID != 0 && !f.Sudo {
-			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password", "%s is not root on the machine, which --scope system requires", f.User)
+			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password", "--scope system requires root, but %s is not root on the machine", f.User)
 		}
 		return checkSystemDisk(f)
 	}
@@ -72,7 +72,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 	case f.ReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.NoExec:
-		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME there to a directory in which programs can run", "programs cannot run in %s (noexec)", what)
+		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory in which programs can run", "programs cannot run in %s (noexec)", what)
 	}
 	return nil
 }

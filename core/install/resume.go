@@ -40,7 +40,7 @@ func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how str
 	var best int64
 	for n, stalls := 2, 0; err != nil && ctx.Err() == nil && !r.conn.CheckAlive(aliveWithin); n++ {
 		if stalls == maxStalls {
-			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress on %d connections: %w", maxStalls, err)
+			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress in %d attempts, each on a new connection: %w", maxStalls, err)
 		}
 		r.Notice("upload: the connection was lost; connecting again")
 		if lock, err = r.reconnect(ctx, lock); err != nil {

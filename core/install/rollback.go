@@ -128,5 +128,5 @@ func (r *run) rollBack(ctx context.Context, why error) error {
 	if err != nil {
 		return fmt.Errorf("%w; the rollback to the former version failed: %w", why, err)
 	}
-	return fault.New(fault.Failure, "rolled_back", "the new version failed, and the former one runs again: %w", why)
+	return fault.New(fault.Failure, "rolled_back", "the machine runs the former version again, because the new version failed: %w", why)
 }

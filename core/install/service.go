@@ -91,7 +91,7 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 	detail := strings.Join(reg.Caveats, "; ")
 	if r.found.latched {
 		if err := r.linkStopped(ctx); err != nil {
-			r.Notef("cannot link the stopped machine: %v", err)
+			r.Notef("cannot record the SSH destination of the stopped machine: %v", err)
 		}
 		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a person stopped it, and an install does not start it again").
 			WithHint("fleet start %s", r.admitted.Machine)

@@ -61,7 +61,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 	}
 	switch why {
 	case "file":
-		return refuse("is not a directory", "move it away")
+		return refuse("is not a directory", "rename or remove that file")
 	case "own":
 		return refuse("is read-only", "mount it writable if necessary, and run on the machine: "+ssh.CommandLine([]string{"chmod", "u+rwx", dir}))
 	case "foreign":
@@ -94,8 +94,8 @@ func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	switch {
 	case !strings.Contains(login, ":unconfined_t"):
-		return wire.StepWarn, "the account is confined as " + login + ", so the policy can forbid the agent's programs and socket",
-			"use an unconfined account, or install and then allow the denied operations that this command lists: sudo ausearch -m avc -ts recent"
+		return wire.StepWarn, "SELinux confines the account as " + login + ", so it may block the agent's programs and socket",
+			"use an unconfined account, or install anyway and then allow the operations that SELinux denied; to list them, run: sudo ausearch -m avc -ts recent"
 	case scope == place.System && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the type bin_t but has " + env, "sudo restorecon /usr/bin/env"
 	}

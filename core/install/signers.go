@@ -68,5 +68,5 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 	if admits {
 		return keys, fmt.Sprintf("your key replaces the signers of the former owner (%s)", whose)
 	}
-	return nil, fmt.Sprintf("your key is not among the machine's signers (%s); --signers FILE replaces them", whose)
+	return nil, fmt.Sprintf("your key is not among the machine's signers (%s); to replace the signers, install with --signers FILE", whose)
 }

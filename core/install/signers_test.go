@@ -79,7 +79,7 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		{"team", other + "\n" + own + " me\n", true, other + "\n" + own + " me\n", ""},
 		{"large team", long + own + "\n", true, long + own + "\n", ""},
 		{"new owner", other + "\n", true, own + "\n", "your key replaces the signers of the former owner (" + fingerprint + ")"},
-		{"admitted machine of somebody else", other + "\n", false, other + "\n", "your key is not among the machine's signers (" + fingerprint + "); --signers FILE replaces them"},
+		{"admitted machine of somebody else", other + "\n", false, other + "\n", "your key is not among the machine's signers (" + fingerprint + "); to replace the signers, install with --signers FILE"},
 		{"damaged list", "ssh-ed25519 A", true, own + "\n", "your key replaces the signers of the former owner (line 1 is not a public key)"},
 	} {
 		os.Remove(file)

@@ -201,7 +201,7 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	case err == nil:
 		t.add("sftp", wire.StepOK, begin, "", "")
 	case f.Code == "sessions_exhausted":
-		t.add("sftp", wire.StepWarn, begin, "the server allows only one session, so uploads use the shell's session", "set MaxSessions to 10, the default, for faster uploads")
+		t.add("sftp", wire.StepWarn, begin, "the server allows only one session, so uploads share it with the shell commands", "set MaxSessions to 10, the default, for faster uploads")
 	default:
 		t.add("sftp", wire.StepWarn, begin, "no SFTP ("+f.Msg+"), so uploads use cat", "")
 	}
@@ -259,7 +259,7 @@ func (t *tester) linger(ctx context.Context, m register.Manager, h *ssh.Remote) 
 	case l.Enabled:
 		t.add("linger", wire.StepOK, begin, "on", "")
 	default:
-		t.add("linger", wire.StepOK, begin, "off; an install enables it if the account is allowed to", "")
+		t.add("linger", wire.StepOK, begin, "off; fleet install turns it on if the account has permission", "")
 	}
 }
 

@@ -56,7 +56,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	}
 	err = r.step(ctx, "files", func(ctx context.Context) (bool, string, error) {
 		if missing != nil {
-			return true, "only the machine record is deleted: " + missing.Error(), nil
+			return true, "only the machine record was deleted, because " + missing.Error(), nil
 		}
 		return r.removeFiles(ctx)
 	})

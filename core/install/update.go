@@ -139,11 +139,11 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	case err != nil:
 		return doc, err
 	case !r.planeAnswers: // only a successful check can show that the new version works
-		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "deferred because the plane does not answer the machine's checks")
+		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the plane does not answer the machine's checks")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
 	case r.found.held == unreadable:
-		return doc, fault.New(fault.Refused, "held", "a version is excluded from automatic updates, but %s does not say which one",
+		return doc, fault.New(fault.Refused, "held", "a version is excluded from automatic updates, but fleet cannot read which version from %s",
 			path.Join(r.dirs.Data, place.HeldFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
 	case r.found.held == art.ID:
 		return doc, fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", art.Manifest.Version).
@@ -184,7 +184,7 @@ func (r *run) requireIdle(ctx context.Context) error {
 	switch {
 	case st.Sessions > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", sessionsRun(st.Sessions)).
-			WithHint("to update when the sessions have ended, run: fleet update %[1]s --wait (fleet sessions %[1]s lists them)", r.admitted.Machine)
+			WithHint("fleet sessions %[1]s lists the sessions; to update when they have ended, run: fleet update %[1]s --wait", r.admitted.Machine)
 	case st.Workspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
 			WithHint("to update after that, run: fleet update %s --wait", r.admitted.Machine)

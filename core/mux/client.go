@@ -135,7 +135,7 @@ func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route
 	case parent.Err() != nil:
 		return nil, parent.Err()
 	}
-	return nil, fault.New(fault.Unreachable, "mux", "the fleet-host process that shares connections does not answer").
+	return nil, fault.New(fault.Unreachable, "mux", "the background process for shared connections (fleet-host) does not answer").
 		WithHint("use --no-mux to run the command without shared connections")
 }
 

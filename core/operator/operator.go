@@ -43,7 +43,7 @@ func CurrentPlane(c *command.Call) (*Plane, error) {
 	}
 	p, err := d.OpenPlane(url)
 	if errors.Is(err, ErrNoPlane) && c.String("token-file") != "" {
-		err = fault.Of(err).WithHint("a token needs no login: set FLEET_PLANE to the URL and FLEET_CA_PIN to the pin that planed status prints")
+		err = fault.Of(err).WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
 	}
 	return p, err
 }

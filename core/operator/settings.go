@@ -113,7 +113,7 @@ func unreadableSettings(d Dirs, path string, err error) error {
 	}
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot read configuration: %w", err)
 	if d.home() != "" && strings.HasPrefix(path, d.home()+"/") {
-		return f.WithHint("if sudo has created %s, run: sudo chown -R %d %s", path, d.UID, command.Quote(path))
+		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, command.Quote(path))
 	}
 	return f.WithHint("your account needs read access to %s", path)
 }

@@ -33,7 +33,7 @@ type Address struct {
 	Recipient string // the machine's public age key
 }
 
-var errAddress = errors.New("it is not the address for orders, as printed by agentd id --audience")
+var errAddress = errors.New("it is not a valid address for orders; agentd id --audience prints the machine's address")
 
 // ParseAddress reads the format produced by Address.String.
 func ParseAddress(s string) (Address, error) {

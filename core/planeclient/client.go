@@ -302,7 +302,7 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "the certificate is not signed by this plane's root: another server may have answered; if the root has changed, log in again with --ca-pin"
 	case errors.As(err, &host):
 		e.Code = "plane_untrusted"
-		e.Hint = "use the URL that was given to planed init"
+		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
 		e.Hint = "compare the clock of this computer with the plane's clock"

@@ -115,7 +115,7 @@ func Failure(err error) error {
 		return nil
 	}
 	var errno syscall.Errno
-	why := "the handshake failed; check the scheme, the user and the password in its URL"
+	why := "the handshake failed; check the scheme, the user and the password in the proxy's URL"
 	switch {
 	case errors.As(err, new(*net.DNSError)):
 		why = "cannot look up its name"

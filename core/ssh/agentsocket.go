@@ -88,9 +88,9 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		case why == RefusedExhausted:
 			// Use a bridge for this stream only, because the server may have a free channel again by the time
 			// the next stream is opened.
-			a.notef("the SSH server does not open another channel on this connection (%s), using a bridge program on the machine", refused.Message)
+			a.notef("the SSH server does not open another channel on this connection (%s), so fleet uses a bridge program on the machine", refused.Message)
 		default:
-			a.notef("the SSH server refuses channels to UNIX sockets (%s: %s), using a bridge program on the machine", why, refused.Message)
+			a.notef("the SSH server refuses channels to UNIX sockets (%s: %s), so fleet uses a bridge program on the machine", why, refused.Message)
 			a.mu.Lock()
 			a.bridge = true
 			a.mu.Unlock()

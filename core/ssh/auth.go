@@ -330,9 +330,9 @@ func (a *auth) hint(keyRefused bool) string {
 	case len(a.offered) == 0:
 		return "no key to offer: name one with -i, load one into ssh-agent, or make one with ssh-keygen and add its public key to the account's authorized_keys on the host"
 	case keyRefused && len(a.offered) == 1:
-		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys there, or name another key with -i", a.offered[0])
+		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or name another key with -i", a.offered[0])
 	case keyRefused:
-		return fmt.Sprintf("the host refused these keys: add the .pub file of one to authorized_keys there, or name another key with -i\n%s", strings.Join(a.offered, "\n"))
+		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or name another key with -i\n%s", strings.Join(a.offered, "\n"))
 	}
 	return ""
 }

@@ -369,7 +369,7 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 		select {
 		case <-done:
 		case <-timer.C:
-			c.notef("%s does not answer a request, closing the connection", c.Config)
+			c.notef("%s did not answer a request in time, so fleet closes the connection", c.Config)
 			c.client.Close()
 		}
 	})
@@ -417,7 +417,7 @@ func unconfirmed(k hostkey.SeenKey, confirm string) *fault.Error {
 		server = "jump host " + server
 	}
 	return fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s", server, hostkey.Describe(k.Key)).
-		WithHint("compare it with the output of ssh-keygen -lf %s on the host, then confirm it:\n%s",
+		WithHint("compare this fingerprint with the output of ssh-keygen -lf %s on the host, then confirm the key:\n%s",
 			hostkey.PublicFile(k.Key), confirm)
 }
 

@@ -260,7 +260,7 @@ func (h *transportHost) explain(ctx context.Context, err error) error {
 		return f.WithHint("%s", sshlogin.HungUpHint)
 	}
 	if at.peer != nil && strings.Contains(reason, "administratively prohibited") {
-		return f.WithHint("%s does not allow forwarding: check AllowTcpForwarding, PermitOpen, and restrict in its authorized_keys", at.peer.Config)
+		return f.WithHint("%s does not allow forwarding: check AllowTcpForwarding and PermitOpen in its sshd_config, and the restrict option in its authorized_keys", at.peer.Config)
 	}
 	return f
 }

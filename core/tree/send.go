@@ -207,7 +207,7 @@ func (s *Sender) hear(t Type, p []byte) error {
 		defer s.mu.Unlock()
 		o := s.open[id]
 		if o == nil || o.answered || there > blocks(o.size) || verdict > Refused {
-			return malformed("the receiver's answer fits no file that waits for one")
+			return malformed("the receiver's answer is invalid, or is for a file that is not waiting for an answer")
 		}
 		o.answered, o.there = true, there
 		o.verdict <- verdict

@@ -46,7 +46,7 @@ func NewSessionID() string { return sessionid.New() }
 func IsSessionID(s string) bool { return sessionid.Is(s) }
 
 // ErrName is returned by CheckName and CheckLabelValue.
-var ErrName = errors.New("a name has 1 to 63 characters of A-Z a-z 0-9 . _ - and does not begin with -")
+var ErrName = errors.New("a name must have 1 to 63 characters from A-Z, a-z, 0-9, '.', '_' and '-', and must not begin with '-'")
 
 // CheckName returns ErrName unless s is a valid name for a machine, label key,
 // person, token or workspace. A name has 1 to 63 characters of [A-Za-z0-9._-]. It

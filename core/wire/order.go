@@ -68,7 +68,7 @@ var (
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")
 	errOrderInput    = fmt.Errorf("the input of an order is longer than %d KiB", MaxOrderInput>>10)
 	errOrderTimeout  = errors.New("the timeout of an order is negative")
-	errOrderExpiry   = fmt.Errorf("an order must expire after it is signed, but at most %d days later", int(MaxOrderLife/(24*time.Hour)))
+	errOrderExpiry   = fmt.Errorf("the expiry time of an order must be later than its signing time, by at most %d days", int(MaxOrderLife/(24*time.Hour)))
 )
 
 // IsOrderID reports whether s is valid as the ID of an order. Order.Replaces must have the same

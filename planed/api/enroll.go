@@ -79,7 +79,7 @@ func (a *API) poll(c *call) error {
 
 // errNoCode is the answer to any code that matches no waiting machine.
 var errNoCode = &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: store.ErrNoCode.Error(),
-	Hint: "compare it with the code on the machine; a code can be used once and expires after ten minutes"}}
+	Hint: "compare your code with the one that the machine shows; a code can be used once and expires after ten minutes"}}
 
 // codeError converts an error from looking up an enrollment code to an HTTP response.
 func codeError(err error) error {

@@ -89,7 +89,7 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 		orders.WithLabelValues(state)
 	}
 	uploads := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "fleet_log_uploads_total", Help: "Uploads of logs: stored, ignored because their request was not open, or refused."}, []string{"result"})
+		Name: "fleet_log_uploads_total", Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused."}, []string{"result"})
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues("stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
 	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})

@@ -220,9 +220,9 @@ func refusedOrder(err error, machine, id string) error {
 	switch {
 	case errors.As(err, new(*order.FullError)):
 		r.detail.Code = wire.CodeTooManyOrders
-		r.detail.Hint = "see them with fleet order ls --machine " + machine + " --state waiting, and cancel those that are no longer needed"
+		r.detail.Hint = "list the waiting orders with fleet order ls --machine " + machine + " --state waiting, and cancel those that are no longer needed"
 	case errors.Is(err, order.ErrTaken):
-		r.detail.Hint = "see it with fleet order show " + machine + "/" + id + ", or choose another ID"
+		r.detail.Hint = "see the existing order with fleet order show " + machine + "/" + id + ", or choose another ID"
 	case errors.Is(err, order.ErrStarted):
 		r.detail.Hint = "find its session with fleet sessions " + machine + ", and end it with fleet kill"
 	case !errors.Is(err, order.ErrEnded):

@@ -72,7 +72,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		errors.Is(err, identity.ErrGeneration), errors.Is(err, identity.ErrReused), errors.Is(err, identity.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "see fleet rotate gate --status, or cancel it with fleet rotate gate --abort"}
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort"}
 	case errors.Is(err, store.ErrLastOwner):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "invite another owner first: fleet person add NAME --role owner --out FILE"}
@@ -81,7 +81,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 			Hint: "give the machines away with fleet transfer MACHINE… --to PERSON, or lock the person with fleet person lock NAME"}
 	case errors.As(err, &others):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "log in with another key (--key FILE), or ask an owner to remove this one: fleet person key rm " + others.Owner + " " + others.Key}
+			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other person: fleet person key rm " + others.Owner + " " + others.Key}
 	case errors.Is(err, store.ErrKeyRemoved):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "create another key with ssh-keygen -t ed25519 -f ~/.ssh/id_fleet, and add --key ~/.ssh/id_fleet to the login"}

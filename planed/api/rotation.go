@@ -39,7 +39,7 @@ func (a *API) engine(c *call) (*rotation.Engine, error) {
 			Hint: "create a token with planed gate new FILE, then start the plane with planed serve --gate-token-file FILE"}}
 	}
 	if kind == wire.MaterialTrust {
-		return nil, conflict("the certificate of this plane comes from another authority (--tls-cert)")
+		return nil, conflict("cannot rotate the trust roots: the certificate of this plane comes from an external authority (--tls-cert)")
 	}
 	return nil, &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
 }
@@ -228,7 +228,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	f.Hear(r, replicas)
 	doc.Waiting = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
-		doc.Waiting = "an owner's fleet rotate url to connect to the plane at " + doc.ToValue
+		doc.Waiting = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue
 	}
 	return doc, nil
 }

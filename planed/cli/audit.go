@@ -26,7 +26,7 @@ func auditCommand() *command.Command {
 		Sub: []*command.Command{
 			{
 				Name: "export", Args: "FILE", Summary: "write all entries of the audit log to FILE", Min: 1, Max: 1,
-				Help: "FILE must not exist yet. It gets mode 0600 and one entry as JSON per line, like the file of\n" +
+				Help: "FILE must not exist yet. It gets mode 0600 and one JSON entry per line, like the file written by\n" +
 					"serve --audit-sink. Its hash chain is verified. If the store is damaged, FILE gets the newest\n" +
 					"entries that form a valid chain.",
 				Flags: append(command.JSONFlags(false), dataFlag()),
@@ -51,7 +51,7 @@ run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open
 and fleet of these versions cannot verify the log. The file of the store does not get
 smaller, but its free space is used again.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					&cli.StringFlag{Name: "before", Usage: "keep the entries from `SEQ|TIME` on: an entry's number, a date, or a time as in RFC 3339"},
+					&cli.StringFlag{Name: "before", Usage: "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"},
 					&cli.StringFlag{Name: "exported", Usage: "`FILE` to which the entries were exported"}),
 				Run: pruneAudit,
 			},
@@ -100,7 +100,7 @@ func pruneAudit(ctx context.Context, c *command.Call) error {
 			return fault.New(fault.Refused, "audit_broken", "%s is not a valid copy of the audit log: %s", file, err)
 		}
 		if copied.Last.Seq+1 < seq {
-			return fault.New(fault.Refused, "audit_not_exported", "%s ends at entry %d, so the entries before %d cannot be removed", file, copied.Last.Seq, seq).
+			return fault.New(fault.Refused, "audit_not_exported", "the export %s ends at entry %d, so it does not contain all entries before %d; only exported entries can be removed", file, copied.Last.Seq, seq).
 				WithHint("export the log again, or use a lower --before")
 		}
 		r, err := m.PruneAudit(ctx, copied.First, copied.Last)

@@ -71,7 +71,7 @@ func caCommand() *command.Command {
 			},
 			{
 				Name: "renew", Summary: "replace the intermediate certificate",
-				Help: "Certificates of the old intermediate stay valid until they expire. A running plane loads\n" +
+				Help: "Certificates issued by the old intermediate stay valid until they expire. A running plane loads\n" +
 					"the new intermediate on SIGHUP, without a restart. --rehearse creates a new intermediate\n" +
 					"and a new root in memory, verifies certificates that they issue, and writes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),

@@ -26,7 +26,7 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 		}
 	}
 	f := fault.New(fault.Failure, "inconsistent", "%w", damage)
-	const rest = "keys and certificates are in other files, and everything else must come from a backup"
+	const rest = "keys and certificates are not affected, because they are in other files; the rest of the store must come from a backup"
 	if r.FirstEntry == 0 {
 		return f.WithHint("no audit entry can be saved\n%s: see planed help restore", rest)
 	}

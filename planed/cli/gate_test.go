@@ -125,7 +125,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 	p.hup()
-	logged("cannot read rotated material again", 1)
+	logged("cannot reload rotated material", 1)
 	if got := p.knock(first.Value); got != 400 {
 		t.Errorf("the token in use gets %d", got)
 	}

@@ -63,7 +63,7 @@ func statusCommand() *command.Command {
 			}
 			if client == nil {
 				return fault.New(fault.Unreachable, "not_running", "the plane %s is not running", p.URL).
-					WithHint("start it with planed serve --data %s\nif it is already started, check its log: it may be waiting for its store or for planed migrate", command.Quote(dir))
+					WithHint("start it with planed serve --data %s\nif you have already started it, check its log: it may be waiting for its store or for planed migrate", command.Quote(dir))
 			}
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
@@ -180,7 +180,7 @@ func backupCommand() *command.Command {
 		Name: "backup", Args: "FILE", Summary: "write a consistent copy of the store to FILE", Min: 1, Max: 1,
 		Help: "FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in\n" +
 			"the format of sha256sum. The backup does not contain the certificates and keys in the data\n" +
-			"directory. A plane cannot use it directly: planed restore turns it into a store again.",
+			"directory. A plane cannot use the backup directly: planed restore turns it into a store.",
 		Flags: []cli.Flag{dataFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
@@ -260,7 +260,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "replay-audit", Usage: "apply later deletions and locks from `FILE`, a copy of the audit log"},
+			&cli.StringFlag{Name: "replay-audit", Usage: "apply the deletions and locks made since the backup, from `FILE`, a copy of the audit log"},
 			&cli.BoolFlag{Name: "database-lost", Usage: "continue even if the plane's PostgreSQL database cannot be marked as retired"},
 			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
 		Run: func(ctx context.Context, c *command.Call) error {
@@ -272,7 +272,7 @@ store to a new database with planed migrate.`,
 				DatabaseLost: c.Bool("database-lost"), Now: time.Now}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
-					WithHint("the backup does not record later deletions and locks; see planed help restore")
+					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
 			}
 			if _, err := datadir.Open(dir); err != nil {
 				return err
@@ -297,10 +297,10 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
 	if r.Orders > 0 {
-		line("cancelled", "%d orders, which may have run after the backup", r.Orders)
+		line("cancelled", "%d orders, because they may have run since the backup was made", r.Orders)
 	}
 	if p := r.Replayed; p == nil {
-		line("replayed", "nothing: machines and tokens deleted since the backup work again, and people locked since are unlocked")
+		line("replayed", "nothing: machines and tokens deleted since the backup work again, and people locked since the backup are unlocked")
 	} else {
 		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.UTC().Format(time.RFC3339))
 		for _, part := range []struct {
@@ -333,7 +333,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	if audit != "" {
 		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)
 	} else {
-		line("next", "if planed serve has --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
+		line("next", "if you run planed serve with --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
 	}
 	line("next", "start the plane; people must log in again and run fleet audit verify --reset once")
 	return flush()

@@ -26,7 +26,7 @@ func newRootCommand() *command.Command {
 		Name: "new-root", Summary: "create a new root certificate for fleet rotate ca",
 		Help: "The new root also certifies the current intermediate. After the next SIGHUP, the certificate\n" +
 			"of the plane can be verified with either root. fleet rotate ca --to PIN then distributes the\n" +
-			"new root to the machines and retires the old one. Move the key of the root off this host.",
+			"new root to the machines and retires the old one. Move the new root key off this host.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			&cli.StringFlag{Name: "root-key-out", Usage: "write the key of the new root to `FILE` (default: root.next.key in the data directory)"}),
 		Run: func(_ context.Context, c *command.Call) error {

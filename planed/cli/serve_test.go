@@ -131,7 +131,7 @@ func TestSIGHUPReloadsCertificate(t *testing.T) {
 	}
 	os.WriteFile(filepath.Join(dir, "cert"), []byte("torn"), 0o600)
 	p.cmd.Process.Signal(syscall.SIGHUP)
-	p.until("the bad certificate is refused", func() bool { return strings.Contains(p.log.String(), "cannot read the certificate again") })
+	p.until("the bad certificate is refused", func() bool { return strings.Contains(p.log.String(), "cannot reload the certificate") })
 	if got := p.presented()[0]; got != first {
 		t.Fatal(got)
 	}

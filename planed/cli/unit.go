@@ -27,7 +27,7 @@ func unitHint(err error) string {
 		return ""
 	}
 	if !filepath.IsAbs(file.Path) {
-		return "name the file with an absolute path, because a service runs in /"
+		return "name the file with an absolute path, because the working directory of a systemd service is /"
 	}
 	dir, readOnly := filepath.Dir(file.Path), errors.Is(err, syscall.EROFS)
 	below := func(dirs ...string) bool {
@@ -35,7 +35,7 @@ func unitHint(err error) string {
 	}
 	switch {
 	case dir == "/var/log" && (readOnly || denied):
-		return "use a file in /var/log/fleet; if the unit lacks this directory, " + add + "LogsDirectory=fleet"
+		return "use a file in /var/log/fleet; if the systemd unit does not create this directory yet, " + add + "LogsDirectory=fleet"
 	case below("/var/log") && missing:
 		return add + "LogsDirectory=" + strconv.Quote(strings.TrimPrefix(dir, "/var/log/"))
 	case readOnly:

@@ -188,7 +188,7 @@ func begin(o *Options) (plan, error) {
 		if begun != p {
 			return p, fault.New(fault.Refused, wire.CodeConflict,
 				"an interrupted planed init left %s incomplete, with URL %s, owner %s and root key %s", o.Dir, begun.URL, begun.Owner, begun.RootKey).
-				WithHint("run it again with the same values to finish, or remove %s to start over", o.Dir)
+				WithHint("run planed init again with these values to finish, or remove %s to start over", o.Dir)
 		}
 		return p, nil
 	}
@@ -322,7 +322,7 @@ func Open(dir string) (Plane, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		e := fault.New(fault.NotFound, wire.CodeNotFound, "%s is not the data directory of a plane", dir)
 		if _, err := os.Stat(filepath.Join(dir, fileInit)); err == nil {
-			return p, e.WithHint("planed init was interrupted in it; run it again to finish")
+			return p, e.WithHint("planed init was interrupted in this directory; run it again to finish")
 		}
 		return p, e.WithHint("create one with planed init --data %s --url https://HOST[:PORT]", command.Quote(dir))
 	}
@@ -333,7 +333,7 @@ func Open(dir string) (Plane, error) {
 type KeyError struct{ Err error }
 
 func (e *KeyError) Error() string {
-	return "cannot open the key of the intermediate: " + e.Err.Error()
+	return "cannot open the key of the intermediate certificate: " + e.Err.Error()
 }
 func (e *KeyError) Unwrap() error { return e.Err }
 

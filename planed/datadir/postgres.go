@@ -103,9 +103,9 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err)
 	switch {
 	case errors.Is(err, postgres.ErrLeft):
-		return nil, f.WithHint("if the plane now has another database, update the connection string; if it runs from a file, this replica is not needed\nif planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
+		return nil, f.WithHint("if the plane now has another database, update the connection string; if its store is now a file, this replica is not needed\nif planed migrate or planed restore was interrupted in %s, run it again", command.Quote(dir))
 	case errors.Is(err, postgres.ErrMoving):
-		return nil, f.WithHint("wait for planed migrate, or run it again")
+		return nil, f.WithHint("wait for planed migrate to finish, or run it again if it was interrupted")
 	}
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
 }

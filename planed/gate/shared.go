@@ -116,7 +116,7 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 		}
 	case !s.Running() && kept(s, found.primary) && !retired && (edited || found.ahead(s)):
 	case !found.same(current):
-		g.Log.Warn("the gate token files do not match the plane; using the tokens of the other replicas", "found", found.primary.version, "current", s.Target())
+		g.Log.Warn("the gate token files of this replica do not match the plane's rotation state; using the tokens of the other replicas", "found", found.primary.version, "current", s.Target())
 		use = current
 	}
 	primary, secondary = use.Holdings()

@@ -199,7 +199,7 @@ func (m *move) toFile(ctx context.Context) error {
 		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
 	}
 	if same, err := m.sameDSN(used); !same { // an outdated copy of the database could bring deleted machines back
-		return cmp.Or[error](err, refuse("the plane uses another connection string").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
+		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {
 		return err

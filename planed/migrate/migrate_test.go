@@ -200,7 +200,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 	_, err = ToPostgres(t.Context(), clone)
 	must(t, err)
 	clone.Dir = o.Dir
-	refused(ToFile, clone, "another connection string")
+	refused(ToFile, clone, "not the one that the plane uses")
 	refused(ToPostgres, clone, "already moved")
 	must(t, datadir.SetDSNFile(fenced.Dir, ""))
 	refused(ToPostgres, fenced, "already moved")

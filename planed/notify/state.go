@@ -32,7 +32,7 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 			n.term = 0
 			return false
 		}
-		n.Log.Info("this replica sends the notifications")
+		n.Log.Info("this replica is now responsible for sending notifications")
 	}
 	return term != 0
 }

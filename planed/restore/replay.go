@@ -29,7 +29,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 			c.met, c.at = true, new(wire.Time(e.At))
 			return nil
 		case e.Seq == c.head.Seq:
-			return fmt.Errorf("entry %d differs from the one in the backup: the log belongs to another plane, or was cut off before this entry and then continued", e.Seq)
+			return fmt.Errorf("entry %d differs from the one in the backup: either the log belongs to another plane, or it was truncated before this entry and new entries were appended", e.Seq)
 		case e.Seq < c.head.Seq:
 			return nil
 		}
@@ -208,7 +208,7 @@ func (p *replay) name(ctx context.Context) error {
 		case f.admitted:
 			lost.Why = "it was admitted again after the backup"
 		case f.promoted > known:
-			lost.Why = fmt.Sprintf("it rotated %d times after the backup", f.promoted)
+			lost.Why = fmt.Sprintf("its credential was rotated %d times after the backup", f.promoted)
 		default:
 			continue
 		}

@@ -253,7 +253,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	}}
 	switch err := audit.Read(f, c.add); {
 	case failed != nil:
-		return fmt.Errorf("cannot apply audit entry %d again: %w", c.head.Seq, failed)
+		return fmt.Errorf("cannot replay audit entry %d: %w", c.head.Seq, failed)
 	case err != nil:
 		return refuse("%s", err)
 	}

@@ -164,7 +164,7 @@ type RetiredError struct {
 
 func (e *RetiredError) Error() string {
 	if e.Other {
-		return fmt.Sprintf("version %d of the %s material was already used for another value; use a new number", e.Version, e.Kind)
+		return fmt.Sprintf("version %d of the %s material was already used for another value; use a new version number", e.Version, e.Kind)
 	}
 	return fmt.Sprintf("version %d of the %s material was retired and is no longer accepted", e.Version, e.Kind)
 }

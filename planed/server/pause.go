@@ -36,7 +36,7 @@ func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 		}
 		if err != nil {
 			return fault.New(fault.Refused, wire.CodeConflict, "the running planed cannot use the database: %s", err).
-				WithHint("put the file with the connection string and password, and any certificates that it names, into the data directory; the store was not migrated")
+				WithHint("the store was not migrated; put the file with the connection string (including the password) into the data directory, along with any certificates that it names")
 		}
 	}
 	s.pausing.Do(func() { s.ended <- ErrPaused })

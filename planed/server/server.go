@@ -239,12 +239,12 @@ func (s *Server) sinkFits() error {
 			return nil
 		case e.Seq > last.Seq:
 			return fault.New(fault.Refused, "audit_truncated", "the entries %d to %d of the audit log were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
-				WithHint("append them from the exported file, or move %s away; planed then starts a new copy", s.opts.AuditSink)
+				WithHint("append them from the output of planed audit export, or move %s away so that planed starts a new copy", s.opts.AuditSink)
 		}
 	}
 	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is missing or different in the store, which ends at entry %d",
 		s.opts.AuditSink, last.Seq, doc.Head.Seq).
-		WithHint("if you ran planed restore, move %s away, and planed starts a new copy. Otherwise, the store has lost audit entries", s.opts.AuditSink)
+		WithHint("if you ran planed restore, move %s away so that planed starts a new copy; if you did not, the store has lost audit entries", s.opts.AuditSink)
 }
 
 func openCertificates(o *Options, own *authority) (certificates, error) {
@@ -390,7 +390,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())
 		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
-			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this host will connect to the plane's current host, at the same port", "url", o.MTLSURL, "plane", o.Plane.URL)
+			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url", "url", o.MTLSURL, "plane", o.Plane.URL)
 		}
 	}
 	o.Log.Info("serving", "url", o.Plane.URL, "version", o.Version, "machines", s.store.CountMachines())
@@ -480,14 +480,14 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 // content stays in use.
 func (s *Server) reload() {
 	if err := s.authority.load(); err != nil {
-		s.opts.Log.Error("cannot read the certificate authority again, keeping the previous one", "error", err.Error())
+		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {
 		s.opts.Log.Info("certificate authority reloaded")
 		s.offerFiles()
 	}
 	for _, e := range s.engines {
 		if err := e.Reload(context.Background()); err != nil {
-			s.opts.Log.Error("cannot read rotated material again, keeping the previous one", "kind", e.Kind, "error", err.Error())
+			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.Kind, "error", err.Error())
 		}
 	}
 	f, ok := s.certs.(*fileCert)
@@ -495,7 +495,7 @@ func (s *Server) reload() {
 		return
 	}
 	if err := f.load(); err != nil {
-		s.opts.Log.Error("cannot read the certificate again, keeping the previous one", "error", err.Error())
+		s.opts.Log.Error("cannot reload the certificate, keeping the previous one", "error", err.Error())
 		return
 	}
 	s.opts.Log.Info("certificate reloaded")

@@ -17,7 +17,7 @@ var ErrFull = errors.New("too many machines are waiting for approval")
 
 // ErrNoCode is the answer to any code that matches no waiting machine. The answer does not say whether the code
 // is unknown, expired, refused or used.
-var ErrNoCode = errors.New("no machine waits with this code")
+var ErrNoCode = errors.New("no machine with this code is waiting for approval")
 
 // BlockedError is the error for a person who entered too many wrong codes. For a while, every code that this
 // person enters gets this error, even a correct one.

@@ -62,7 +62,7 @@ var (
 	ErrClosed  = errors.New("the store is closed")
 	// ErrAuditCopy is the error for pruning audit entries that are missing from the exported copy or differ
 	// from it.
-	ErrAuditCopy = errors.New("the copy does not contain all audit entries that would be removed")
+	ErrAuditCopy = errors.New("the exported copy does not contain all audit entries that would be removed")
 )
 
 // NewerError means that the store was written by a newer version of planed.

@@ -105,7 +105,7 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 	if p.img.sha256 != f.Entry.SHA256 {
 		hint := "if you trust the new file, run: fleet plugin install " + f.Path
 		if f.Own {
-			hint = "install fleet again: its plugin file was changed"
+			hint = "reinstall fleet, because this plugin is part of it"
 		}
 		return nil, c.problem(CodeAltered, f.Path, f.Entry.Description.Version,
 			"has changed since it was recorded in plugins.lock: its SHA-256 is %s, not %s", p.img.sha256, f.Entry.SHA256).WithHint("%s", hint)
@@ -275,7 +275,7 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	select {
 	case h.p.hostServer = <-ready:
 	case <-h.p.served:
-		return nil, errors.New("cannot start the services for the plugin")
+		return nil, errors.New("cannot start the gRPC services that fleet provides to the plugin")
 	}
 	h.p.conn = cc
 	return nil, sdk.Attach(ctx, cc, id)

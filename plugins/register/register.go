@@ -124,7 +124,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
 		// This program is run by `agentd enroll`, which has no --scope flag. The scope follows from the account, so
 		// the hint suggests using another account.
-		Otherwise: "choose an account other than root, and run the bundle or run agentd enroll as that account; this needs no service manager"}
+		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
 	m, found, err := l.Best(ctx, names, o.scope)
 	if err != nil {
 		return wire.Registered{}, err

@@ -156,7 +156,7 @@ func (d Description) Check() error {
 	}
 	for _, c := range d.Commands {
 		if len(c) == 0 || len(c) > 64 || c[0] == "" || strings.HasSuffix(c[0], "*") {
-			return bad("command %q has no program, a program that ends in *, or more than 64 words", c)
+			return bad("command %q is invalid: it must have 1 to 64 words, and the program name must not be empty or end in *", c)
 		}
 		for _, a := range c {
 			if !printable(a, 1024) {
@@ -173,11 +173,11 @@ func (d Description) Check() error {
 		}
 	}
 	if len(d.Needs) > 16 || len(d.Needs) > 0 && d.Kind != KindService {
-		return bad("it lists %d needs; only a service manager can list them, and the limit is 16", len(d.Needs))
+		return bad("it has %d entries in Needs; only a service manager can list them, and the limit is 16", len(d.Needs))
 	}
 	for _, n := range d.Needs {
 		if !printable(n, 64) || n == "" {
-			return bad("need %q is empty, too long, or contains control characters", n)
+			return bad("the entry %q in Needs is empty, too long, or contains control characters", n)
 		}
 	}
 	if !printable(d.Summary, 256) {

@@ -22,21 +22,21 @@ func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool,
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
-		return false, fmt.Errorf("cannot connect to the host's handover socket: %w", err)
+		return false, fmt.Errorf("cannot connect to fleet's handover socket: %w", err)
 	}
 	u := c.(*net.UnixConn)
 	switch conn.(type) {
 	case *net.TCPConn, *net.UnixConn, Needed:
 		defer u.Close()
 		if err := sendDescriptor(u, conn.(syscall.Conn)); err != nil {
-			return false, fmt.Errorf("cannot pass the connection to the host: %w", err)
+			return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
 		}
 		_, needed := conn.(Needed)
 		return !needed, conn.Close()
 	}
 	if _, err := u.Write([]byte{HandoverStream}); err != nil {
 		u.Close()
-		return false, fmt.Errorf("cannot pass the connection to the host: %w", err)
+		return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
 	}
 	go splice(u, conn) // this goroutine runs until one connection closes
 	return false, nil

@@ -106,7 +106,7 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 	case c.AsRoot:
 		return fmt.Errorf("%w: commands may run as root only after a person asked for a change", ErrDenied)
 	case len(c.Stdin) > 0:
-		return fmt.Errorf("%w: commands may get input only after a person asked for a change", ErrDenied)
+		return fmt.Errorf("%w: commands may receive standard input only after a person asked for a change", ErrDenied)
 	case !m.desc.Allows(c.Argv):
 		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.desc.FileName(), c.Argv)
 	}
@@ -120,7 +120,7 @@ func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunR
 	}
 	c := Command{Argv: r.GetArgv(), AsRoot: r.GetAsRoot(), Stdin: r.GetStdin(), Limit: ClampRead(int(min(r.GetOutputLimit(), MaxRead)))}
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > MaxStdin {
-		return nil, ErrorToWire(fmt.Errorf("%w: the program is missing or the input is too long", ErrInvalid))
+		return nil, ErrorToWire(fmt.Errorf("%w: the command names no program, or its standard input is too long", ErrInvalid))
 	}
 	f, err := h.Facts(ctx)
 	if err != nil {

@@ -123,7 +123,7 @@ func Logger() hclog.Logger { return logger }
 func (p Plugin) serve() {
 	logger = hclog.New(&hclog.LoggerOptions{Output: os.Stderr, Level: hclog.Debug, JSONFormat: true})
 	if err := watchHost(); err != nil {
-		logger.Error("cannot watch the host", "error", err)
+		logger.Error("cannot watch for the exit of the program that started the plugin", "error", err)
 		return
 	}
 	plugin.Serve(&plugin.ServeConfig{

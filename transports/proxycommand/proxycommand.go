@@ -104,7 +104,7 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 // passTime is how long to wait until a program passes a file descriptor.
 const passTime = 20 * time.Second
 
-var errSilent = errors.New("the program sent nothing in time")
+var errSilent = errors.New("timed out waiting for the program to send data")
 
 // Close ends all running programs and waits for them.
 func (t *Transport) Close() error {

@@ -78,7 +78,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 			timer.Reset(limit)
 			continue
 		case <-timer.C:
-			err = fmt.Errorf("no SSH handshake in %s", limit)
+			err = fmt.Errorf("the SSH handshake did not finish within %s", limit)
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
@@ -113,7 +113,7 @@ func (s *signer) keys(ctx context.Context) ([]ssh.Signer, error) {
 	}
 	var d net.Dialer
 	if s.conn, err = d.DialContext(ctx, "unix", path); err != nil {
-		return nil, fmt.Errorf("cannot connect to the ssh-agent of the host process: %w", err)
+		return nil, fmt.Errorf("cannot connect to the ssh-agent that fleet provides for this login: %w", err)
 	}
 	return agent.NewClient(s.conn).Signers()
 }

@@ -103,7 +103,7 @@ func checkHost(word string) error {
 		return fmt.Errorf("%q is not a host: start the line with the host, and separate the options with spaces", word)
 	case word == "["+d.Host+"]":
 		if _, err := netip.ParseAddr(d.Host); err != nil {
-			return fmt.Errorf("%q is not a host: the file has no groups; use label.KEY=VALUE", word)
+			return fmt.Errorf("%q is not a host: a hosts file cannot have [group] sections; to group hosts, add label.KEY=VALUE to their lines", word)
 		}
 	}
 	return nil

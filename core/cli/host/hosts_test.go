@@ -35,7 +35,7 @@ func TestParseHosts(t *testing.T) {
 		"a\na\n":                            "line 2 of the hosts file: a is a duplicate",
 		"a\n\nb nam=x\n":                    `line 3 of the hosts file: invalid option "nam=x"`,
 		"dana@a,box,prod\n":                 "is not a host",
-		"[web]\n":                           "has no groups",
+		"[web]\n":                           "cannot have [group] sections",
 		"\u200bdana@a\n":                    "invisible character",
 		"a label.k=1 label.k=2\n":           "label.k is given twice",
 		"a name=a/b\n":                      "line 1 of the hosts file",

@@ -154,5 +154,5 @@ func keptWords(m wire.Machine, o install.Options) string {
 	if len(kept) == 0 {
 		return ""
 	}
-	return "; keeps the labels " + strings.Join(kept, ", ") + " (fleet label removes them)"
+	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
 }

@@ -94,7 +94,7 @@ func TestSSHCommandsSelectMachines(t *testing.T) {
 		{"update box-x", fault.NotFound, `no machine "box-x"`},
 		{"uninstall --all", fault.Usage, "needs --yes"},
 		{"uninstall -l env=prod", fault.Usage, "needs --yes"},
-		{"uninstall box-", fault.NotFound, "takes no prefix"},
+		{"uninstall box-", fault.NotFound, "does not accept an abbreviated name"},
 		{"uninstall box-a box-x", fault.NotFound, `no machine "box-x"`},
 	} {
 		out, errOut, exit := run(strings.Fields(x.line)...)

@@ -124,7 +124,7 @@ func (s *submitter) one(ctx context.Context, at *fanout.One, many bool) (fanout.
 		return fanout.Outcome{}, err
 	}
 	if o.State != wire.OrderWaiting {
-		at.Notef("fleet: %s: the order %s was submitted before and is %s", at.Label(), o.ID, o.State)
+		at.Notef("fleet: %s: the order %s was already submitted; its state is %s", at.Label(), o.ID, o.State)
 	}
 	done := fanout.Outcome{Words: o.ID, Show: func(c *command.Call) error {
 		_, err := c.Stdout.Println(o.ID)
@@ -212,12 +212,12 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 		return order.Address{}, fault.New(fault.Refused, "agent_too_old", "the agent of %s (version %s) or the plane is too old for orders", at.Label(), printable.Line(m.Agent.Version)).
 			WithHint("fleet update %s", name)
 	}
-	why := "it has no link"
+	why := "its SSH destination is not known"
 	if err != nil {
 		why = err.Error()
 	}
 	return order.Address{}, fault.New(fault.Refused, "no_address", "the order address of %s is not known, and fleet cannot ask the machine: %s", at.Label(), why).
-		WithHint("run agentd id --audience on the machine, and then pass its output as VALUE on your computer: fleet host audience %s VALUE", name)
+		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience %s VALUE", name)
 }
 
 // recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).

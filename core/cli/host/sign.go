@@ -26,7 +26,7 @@ import (
 // the plane's URL or root certificate, and rejects any other input.
 func signStatementCommand(b Build) *command.Command {
 	return &command.Command{
-		Name: "sign-statement", Summary: "sign a statement about the plane on standard input", Hidden: true,
+		Name: "sign-statement", Summary: "read a statement about the plane from standard input, and sign it", Hidden: true,
 		Flags: []cli.Flag{&cli.StringFlag{Name: "key", Usage: "private key `FILE`, or the public half of a key that the ssh-agent holds"}},
 		Run: func(ctx context.Context, c *command.Call) error {
 			text, err := io.ReadAll(io.LimitReader(c.Input(), wire.MaxStatement+1))
@@ -58,7 +58,7 @@ func signStatementCommand(b Build) *command.Command {
 				}
 				what = "the plane's root is " + pin
 			}
-			c.Notef("signing with %s: %s (version %d, for the machines at %s)", ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
+			c.Notef("signing with %s: %s (version %d, for the machines that reach the plane at %s)", ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
 			sig, err := artifact.Sign(text, key, wire.NamespaceMaterial)
 			if err != nil {
 				return err

@@ -64,7 +64,7 @@ func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err e
 		return nil, nil, fault.New(fault.Usage, "which_key", "the ssh-agent has %d security keys", len(keys)).
 			WithHint("log in with the one that you want to use:\n%s", strings.Join(names, "\n"))
 	}
-	f := fault.New(fault.Refused, wire.CodeTouchRequired, "this plane requires you to touch a security key, but the ssh-agent has none").
+	f := fault.New(fault.Refused, wire.CodeTouchRequired, "this plane requires you to touch a security key, but no security key is loaded in the ssh-agent").
 		WithHint("load it, for example with ssh-add ~/.ssh/id_ed25519_sk")
 	if err != nil {
 		f = f.WithHint("cannot connect to the ssh-agent: %s", err)

@@ -116,7 +116,7 @@ func (u *upkeep) open(m server.Upkept, dirs []string) (*install.Env, operator.Li
 	}
 	link, found, err := operator.FindLink(links, m.Hello.Machine, true)
 	if err == nil && !found {
-		err = fault.New(fault.NotFound, "no_destination", "%s has no link", m.Hello.Machine)
+		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.Machine)
 	}
 	if err != nil {
 		return nil, link, err

@@ -66,7 +66,7 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	w := s.conns[h.Key]
 	if w == nil {
 		if len(s.conns) >= maxConns {
-			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", maxConns).WithHint("fleet mux stop closes them; use --no-mux to run the command without shared connections")
+			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", maxConns).WithHint("close them with fleet mux stop, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
 		w = &sharedConn{server: s, key: h.Key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}

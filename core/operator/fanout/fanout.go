@@ -130,7 +130,7 @@ func (s Spec) Flags() []ufcli.Flag {
 		return append(f, &ufcli.IntFlag{Name: "max-failed", Usage: "stop after `N` failures; 0 means no limit"})
 	}
 	return append(f, &ufcli.IntFlag{Name: "parallel", Usage: "work on `N` machines at once", Value: DefaultParallel},
-		&ufcli.IntFlag{Name: "max-failed", Usage: "start on no further machines after `N` failures; 0 means no limit"})
+		&ufcli.IntFlag{Name: "max-failed", Usage: "skip the remaining machines after `N` failures; 0 means no limit"})
 }
 
 // withoutSSH maps each command name to an alternative that works without SSH access.

@@ -61,7 +61,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 			return f, fault.Usagef("--%s must be one of %s, not %q", one.flag, strings.Join(one.allowed, ", "), *one.value)
 		case *one.value == "":
 			// Reject an empty value. It may come from an unset shell variable, and would select every machine.
-			return f, fault.Usagef("--%s is empty", one.flag).WithHint("--all selects every machine")
+			return f, fault.Usagef("--%s is empty", one.flag).WithHint("give it a value, or use --all to select every machine")
 		}
 	}
 	if slices.Contains(given, "accepting") {
@@ -79,7 +79,7 @@ func CheckWord(word string) error {
 	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
 		if _, err := wire.ParseSelector(word); err == nil && word != "" {
-			return f.WithHint("commands for many machines select by labels with -l %s", command.Quote(word))
+			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", command.Quote(word))
 		}
 		return f
 	}
@@ -267,7 +267,7 @@ func unsure(word string, l operator.Link, several, err error) error {
 		return several
 	}
 	f := fault.Of(err)
-	return fault.New(f.Exit, f.Code, "%q is only a prefix of %s, and fleet cannot ask the plane whether a machine has exactly this name: %s",
+	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
 		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
 }
 
@@ -307,7 +307,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
 		// The linked machine was renamed, and another machine has its old name.
-		return Machine{}, fault.New(fault.Usage, "ambiguous", "at the plane, %q is the machine %s, but the link with this name belongs to %s", word, m.ID, l.Machine).
+		return Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: it means the machine %s at the plane, but %s in the links on this computer", word, m.ID, l.Machine).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
 		return ofLink(l), nil
@@ -365,7 +365,7 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	case 0:
 		err := NoMachine(word, found.Similar)
 		if len(found.Machines) > 0 {
-			err = err.WithHint("this command takes no prefix; use the exact name or the ID")
+			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
 		}
 		return none, err
 	}

@@ -40,7 +40,7 @@ func Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 			return choice, fmt.Errorf("cannot read the proxy's URL: %w", err)
 		}
 	case strings.Contains(text, "@"):
-		return choice, fault.Usagef("--proxy must not contain a user or a password, because other accounts can see arguments").
+		return choice, fault.Usagef("--proxy must not contain a user or a password, because other accounts can see command-line arguments").
 			WithHint("write the URL into a file, and use --proxy-file FILE")
 	case c.IsSet("proxy"):
 	case required || c.IsSet("no-proxy"):

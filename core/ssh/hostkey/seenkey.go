@@ -100,7 +100,7 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 	if len(expected) > 0 {
 		return false, fault.New(fault.HostKey, "host_key_mismatch", "host key of %s does not match --fingerprint: expected %s got %s",
 			k.Place, strings.Join(expected, " or "), Describe(k.Key)).
-			WithHint("compare it with the output of this command on the host:\nssh-keygen -lf %s", PublicFile(k.Key))
+			WithHint("compare the fingerprints with the output of this command on the host:\nssh-keygen -lf %s", PublicFile(k.Key))
 	}
 	return false, nil
 }

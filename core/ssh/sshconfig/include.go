@@ -154,7 +154,7 @@ func (v *inputs) include(name string, in source) error {
 		// literally, so add both forms. fleet may expand some tokens differently from ssh. In that case
 		// compareTrace sees that ssh read an unexpected file, and the result is not cached.
 		if strings.Contains(name, "%") && strings.ContainsAny(name, wildcards) {
-			return errNotCached("the configuration has an Include with tokens and wildcards")
+			return errNotCached("the configuration has an Include path with both tokens and wildcards")
 		}
 		in.optional = true
 		if expanded, err := v.tokens.expand(name, tokensCommon, true); err == nil {
@@ -300,7 +300,7 @@ func (v *inputs) compareTrace(t *trace) string {
 	}
 	for _, pattern := range t.missing {
 		if !v.covers(pattern) {
-			return "ssh also looks for " + pattern
+			return "ssh looks for a configuration file that fleet does not track: " + pattern
 		}
 	}
 	return ""

@@ -69,7 +69,7 @@ func (r Resolver) program() (string, error) {
 			continue
 		}
 		if !filepath.IsAbs(dir) {
-			return "", fmt.Errorf("cannot read the ssh configuration: PATH resolves ssh relative to the working directory (%s)", program)
+			return "", fmt.Errorf("cannot read the ssh configuration: the ssh program was found through a relative directory in PATH (%s)", program)
 		}
 		return program, nil
 	}

@@ -75,7 +75,7 @@ func noSSH(what string, why error) error {
 	if errors.Is(why, errNoAccount) {
 		return f.WithHint("add the user ID %d to /etc/passwd, or use user@host:port without -F, -J and -o", os.Getuid())
 	}
-	return f.WithHint("install the OpenSSH client, or use user@host:port")
+	return f.WithHint("install the OpenSSH client, or give the destination as user@host:port")
 }
 
 // Resolve returns the configuration that ssh would use for the destination. Like ssh, it returns an error if a

@@ -17,7 +17,7 @@ import (
 var retryWaits = []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}
 
 // HungUpHint is the hint to show when the server closed the connection on every attempt.
-const HungUpHint = "too many logins may be in progress (MaxStartups in its configuration), or the server refuses this address; try again in a moment"
+const HungUpHint = "too many logins may be in progress (MaxStartups in the server's sshd_config), or the server refuses connections from the client's address; try again in a moment"
 
 // HungUp is the error for a server that hung up before identifying itself. The Said field holds the last line
 // that the server sent.

@@ -53,7 +53,7 @@ func (r *Refusal) Error() string {
 	case !slices.Contains(r.Methods, publicKey):
 		return s + ": the server does not allow public key authentication, and fleet logs in only with public keys"
 	case len(r.Unsigned) > 0:
-		return fmt.Sprintf("%s: a key that the server accepts did not sign: %s", s, r.Unsigned[0])
+		return fmt.Sprintf("%s: the server accepts one of the keys, but signing with that key failed: %s", s, r.Unsigned[0])
 	case r.Keys == 0:
 		return s + ": there is no key to offer"
 	}

@@ -51,7 +51,7 @@ func eachWith[R any](t Reader, table Table, text []byte, f func(k string, r R) e
 		}
 		var r R
 		if err := json.Unmarshal(v, &r); err != nil {
-			return fmt.Errorf("cannot read a record of %s: %s", table, err)
+			return fmt.Errorf("cannot read a record in the table %s: %s", table, err)
 		}
 		return f(string(k), r)
 	})

@@ -48,7 +48,7 @@ func extractDSN(file []byte) (secret.Text, error) {
 	text := strings.TrimSpace(commentLine.ReplaceAllString(string(textfile.Decode(file)), ""))
 	switch {
 	case wrappedDSN.MatchString(text):
-		return secret.Text{}, errors.New("write only the connection string, without quotes or the name of a variable")
+		return secret.Text{}, errors.New("the file must contain only the connection string, without quotes or a variable name")
 	case missingValue.MatchString(text):
 		return secret.Text{}, errors.New("in the connection string, the setting that precedes password= has no value")
 	}

@@ -115,7 +115,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
 	}
 	out := sdk.Rendered{Unit: j.Label, Caveats: []string{
-		"launchd ignores the latch: at the next login or boot, it starts a stopped agent again, but the agent then sends nothing.",
+		"Even after an explicit stop, launchd starts the agent again at the next login or boot, but the agent then sends nothing.",
 		"This service manager was not tested on a Mac.",
 	}}
 	file := sdk.File{Mode: 0o644, Owner: s.User}

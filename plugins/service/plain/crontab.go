@@ -152,7 +152,7 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	}
 	if err != nil || !holds(now, others) {
 		if again, err := writeCrontab(ctx, h, before); err != nil || again != "" {
-			return fmt.Errorf("an attempt to change the crontab damaged it (%s), and it cannot be restored (%s); its lines were:\n%s",
+			return fmt.Errorf("an attempt to change the crontab damaged it (%s), and it cannot be restored (%s); its original lines were:\n%s",
 				failed, cmp.Or(again, fmt.Sprint(err)), strings.Join(before, "\n"))
 		}
 	}

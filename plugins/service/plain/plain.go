@@ -101,7 +101,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		StartArgv: local("start"), StopArgv: local("stop"), RestartArgv: local("restart"),
 		Files: []sdk.File{{Path: scriptPath(s), Mode: 0o700, Owner: s.User, Content: []byte(b.String())}},
 		Caveats: []string{
-			"If the script that supervises the agent is killed, an agent that fails is not restarted until the next reboot.",
+			"If the script that supervises the agent is killed and the agent then fails, the agent is not restarted until the next reboot.",
 			"If the system kills all processes of an account at logout, it kills the agent too.",
 		},
 	}

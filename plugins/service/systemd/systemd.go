@@ -257,7 +257,7 @@ func parseStatus(out string) sdk.Status {
 		}
 	}
 	if p["ConditionResult"] == "no" && p["ActiveState"] == "inactive" {
-		st.Detail += ", not started because its condition is false"
+		st.Detail += ", not started because a start condition of the unit is not met"
 	}
 	switch p["LoadState"] {
 	case "not-found", "masked":
