@@ -107,6 +107,9 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 			p.Notef("%v, trying again", err)
 		}
 	})
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) { // a key that was not read in time looks like a refused login
+		return nil, ctx.Err()
+	}
 	return c, err
 }
 
