@@ -107,7 +107,7 @@ func reached(reach Reach, do deed) fanout.Do {
 // interrupted need this check, because queued machines would never start.
 func endless(c *command.Call, what string, machines []fanout.Machine) error {
 	if n := c.Int("parallel"); !c.Bool("dry-run") && len(machines) > n {
-		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least the number of selected machines (%d)", what, len(machines)).
+		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))
 	}
 	return nil

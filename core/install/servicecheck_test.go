@@ -13,7 +13,7 @@ func TestSELinuxProblemsAreNamed(t *testing.T) {
 		{free, program, "system", wire.StepOK, "not been tested"},
 		{free, unlabeled, "user", wire.StepOK, "not been tested"},
 		{free, unlabeled, "system", wire.StepWarn, "unlabeled_t"},
-		{"staff_u:staff_r:staff_t:s0", program, "system", wire.StepWarn, "confined as staff_u"},
+		{"staff_u:staff_r:staff_t:s0", program, "system", wire.StepWarn, "confines the account as staff_u"},
 	} {
 		if status, detail, _ := judgeSELinux(c.login, c.env, c.scope); status != c.status || !strings.Contains(detail, c.words) {
 			t.Errorf("%v: %s, %s", c, status, detail)

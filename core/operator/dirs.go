@@ -63,7 +63,7 @@ func (d Dirs) State() (string, error) {
 		}
 	}
 	// An account in a container often has no home directory that it can write to.
-	return "", fault.New(fault.Failure, fault.CodeFailure, "%w: %w", errNoState, err).WithHint("set XDG_STATE_HOME to a directory that you can write to")
+	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", fmt.Errorf("%w: %w", errNoState, err)).WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 
 var errNoState = errors.New("cannot store state")

@@ -329,7 +329,7 @@ func TestNextKeyIsTriedWhenOneDoesNotSign(t *testing.T) {
 	o.dial(t) // the ssh-agent's key comes first and fails to sign, and the key in the file is second
 	o = o.with(func(c *sshconfig.Config) { c.IdentityFiles = nil })
 	_, err = fleetssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "did not sign") {
+	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "signing with that key failed") {
 		t.Errorf("%v", err)
 	}
 }

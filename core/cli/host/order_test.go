@@ -296,7 +296,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
-	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "without the scope read") {
+	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "a token needs --scope read") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: cli.Commands("1")}
