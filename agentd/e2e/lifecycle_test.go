@@ -260,7 +260,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 	})
 }
 
-func TestRestartRefusesNoConnection(t *testing.T) { // R4, R29
+func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 	m, p, _ := installed(t)
 	if err := os.WriteFile(m.data+"/listen", []byte("127.0.0.1:0\n"), 0o600); err != nil {
 		t.Fatal(err)

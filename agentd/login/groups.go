@@ -81,8 +81,9 @@ func parseIDs(text string) (ids []int) {
 	return ids
 }
 
-// former returns the groups that the account has had according to g.File. It updates the file: a group stays there
-// while the account or this process has it. The file is only a help, so errors are ignored.
+// former returns the account's earlier groups, as recorded in g.File. It then updates the file to list the account's
+// current groups, and the recorded groups that this process still has. Errors are ignored, because the comparison
+// also works without the file, only less accurately.
 func (g *Groups) former(own, now []int) []int {
 	if g.File == "" {
 		return nil

@@ -36,7 +36,7 @@ type world struct {
 	signed   map[string]bool
 }
 
-// run identifies an order, and a journal by its public key. An order is allowed to start once for each
+// run is a pair of an order's ID and a journal's public key. An order is allowed to start once for each
 // journal.
 type run struct{ id, recipient string }
 

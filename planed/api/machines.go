@@ -56,7 +56,7 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return bad("credential_digest must be 64 hexadecimal digits")
 	}
 	if cred == (secret.Text{}).Digest() || inst == (secret.Text{}).Digest() {
-		return bad("the digest must not be the digest of an empty value") // R24
+		return bad("a digest in the request is the SHA-256 of an empty secret") // R24
 	}
 	if req.Name != "" {
 		if err := checkName(req.Name); err != nil {

@@ -72,7 +72,7 @@ func runMigrate(ctx context.Context, c *command.Call) error {
 			printCounts(c.Stdout, r)
 		}
 		if to == "" {
-			c.Notef("The store is in PostgreSQL. planed serve --data %s uses it.", command.Quote(dir))
+			c.Notef("The store is in PostgreSQL. If the plane is not running, start it with: planed serve --data %s", command.Quote(dir))
 		} else {
 			c.Notef("The store is in %s. Stop the other replicas, and remove --postgres-dsn-file from planed serve.", filepath.Join(dir, datadir.FileStore))
 		}

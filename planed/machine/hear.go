@@ -35,9 +35,9 @@ type Check struct {
 	// plane will soon refuse this version.
 	Gate     int64
 	Retiring bool
-	// During a rotation of the URL or trust roots, Wanted holds the version that machines should have;
-	// otherwise it holds 0. A check that reports a different version is recorded as a use of the old version,
-	// unless that version is lower than the one in Spared.
+	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots, and 0
+	// otherwise. A check that reports another version counts as a use of the old version. Spared is set only during
+	// a rollback: a machine with a version below Spared needs no update, so its checks do not count.
 	Wanted, Spared Held
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.

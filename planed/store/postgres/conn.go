@@ -154,7 +154,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	} else if !c.Conn().IsClosed() && c.Conn().PgConn().TxStatus() != 'I' {
 		ctx, cancel := context.WithTimeout(ctx, answerFor)
 		defer cancel()
-		c.Exec(ctx, `ROLLBACK`) // after a failure, Release closes the connection
+		c.Exec(ctx, `ROLLBACK`) // ignore the error: if ROLLBACK fails, Release closes the connection
 	}
 	return err
 }
