@@ -341,7 +341,7 @@ func TestBadInputIsExplained(t *testing.T) {
 		{"POST", m + "/requests", `{"kind":"logs","lines":-1}`, 400, "lines must be"},
 		{"POST", m + "/requests", `{"kind":"probe","lines":1}`, 400, "can be used only if"},
 		{"POST", m + "/requests", `{"kind":"logs","older_than_s":1}`, 400, "can be used only if"},
-		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"` + empty + `"}`, 400, "empty value"},
+		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"` + empty + `"}`, 400, "empty secret"},
 		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"00"}`, 400, "64 hexadecimal"},
 		{"POST", wire.PathMachines, `{"installation_digest":"` + d + `","credential_digest":"` + strings.Repeat("0", 64) + `"}`, 400, "64 hexadecimal"},
 		{"GET", wire.PathMachines + "/web", "", 400, "not a machine ID"},
