@@ -1,6 +1,7 @@
 package moving_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,7 +25,7 @@ func defaultWorld(b *testing.B) *world {
 }
 
 // BenchmarkOrderStart measures the longest time until the command of an order runs. It submits each
-// order right after a check, which is the worst moment. One iteration takes up to 30 seconds.
+// order right after a check, which is the worst moment. One iteration takes a minute.
 func BenchmarkOrderStart(b *testing.B) {
 	w := defaultWorld(b)
 	w.agentd = withoutBlockers(b, bin)
@@ -33,6 +34,14 @@ func BenchmarkOrderStart(b *testing.B) {
 	w.must("fleet", "wait", "box", "--for", "ready")
 	var afterCheck, afterSubmit time.Duration
 	for b.Loop() {
+		// When an order ends, the machine asks for the next one without waiting for a check. Let that pass first.
+		last := w.show("box").LastCheck.Time
+		w.poll("the next check", func() error {
+			if w.show("box").LastCheck.Equal(last) {
+				return errors.New("no new check")
+			}
+			return nil
+		})
 		mark := filepath.Join(b.TempDir(), "started")
 		submitted := time.Now()
 		w.must("fleet", "order", "submit", "box", "--sign-key", w.key, "--", "touch", mark)
