@@ -278,7 +278,12 @@ func (tr *traffic) finish() {
 	tr.flows()
 	tr.stop.Store(true)
 	tr.running.Wait()
-	w.must("planed", "check", "--data", w.b.dir)
+	var err error
+	w.await("a check of the store", func() bool { // the database can end a transaction at any time, for example if its clock jumps
+		_, err = w.run("planed", "check", "--data", w.b.dir)
+		return err == nil || !strings.Contains(err.Error(), "SQLSTATE")
+	})
+	w.ok(err)
 	head := get[wire.AuditHead](w, w.url, w.owner.asks("GET "+wire.PathAuditHead, nil))
 	var log string
 	w.await("equal copies of the audit log", func() bool {
