@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -97,7 +98,9 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 	if r.exit != 7 && r.exit != 1 {
 		t.Errorf("an install whose connection was reset: %s", r)
 	}
-	if err := w.lab.Restore(t.Context(), h); err != nil {
+	// If the host has sent nothing meanwhile, its shell still holds the lock. The next install makes sshd send, and the
+	// reset then ends the shell.
+	if err := errors.Join(w.lab.ResetForgotten(t.Context(), h), w.lab.Restore(t.Context(), h)); err != nil {
 		t.Fatal(err)
 	}
 	w.reinstall(h, "eve")

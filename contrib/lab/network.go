@@ -166,6 +166,12 @@ func (l *Lab) RefusePorts(ctx context.Context, h *Host, ports ...int) error {
 	return l.nft(ctx, rules...)
 }
 
+// ResetForgotten makes the router reset those SSH connections to the host that it no longer knows, when the host
+// next sends on them. By default, it drops their packets.
+func (l *Lab) ResetForgotten(ctx context.Context, h *Host) error {
+	return l.nft(ctx, "insert rule ip lab forward ip saddr "+h.Addr()+" tcp sport 22 ct state invalid reject with tcp reset")
+}
+
 // Restore undoes Drop and Refuse.
 func (l *Lab) Restore(ctx context.Context, h *Host) error {
 	var rules []string

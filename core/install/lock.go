@@ -25,7 +25,8 @@ import (
 //
 // If the holder's connection was cut, sshd notices only when it tries to send data. A shell that finds the
 // lock taken therefore writes an empty line to the holder's standard error. On a dead connection, this
-// triggers a TCP reset, which ends the holder. This works only on Linux.
+// triggers a TCP reset, which ends the holder. If a router drops the packets instead, TCP gives up after about 15
+// minutes. This works only on Linux.
 //
 // The exit status is 90 if a live process holds the lock, and 92 if the lock is free but the disk has no room
 // for it.
