@@ -348,7 +348,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
-	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // if stat fails for another reason, assume that the machine is drained
+	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
 	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then
 	// begins in the stopped state. Under any other service manager, a latch can only have been created after
 	// agentd started; stopIfLatched handles that case.

@@ -108,7 +108,7 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 	if b, err := durable.ReadPrivate(note, 256); err == nil && string(b) == value {
 		return nil
 	}
-	defer debug.FreeOSMemory() // the log and the compressor need several MiB
+	defer debug.FreeOSMemory() // give back the several MiB that the log and the compressor use
 	// Read in a goroutine, because a read from a hung disk cannot be interrupted. A stuck goroutine does not
 	// keep agentd from exiting or restarting.
 	read := make(chan []byte, 1)

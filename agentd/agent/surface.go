@@ -201,8 +201,8 @@ func (a *Agent) Status() wire.AgentStatus {
 	return s
 }
 
-// Stop creates the latch and makes agentd exit if reason is wire.ReasonPerson. For any other
-// reason, it only records why the service manager is about to stop agentd.
+// Stop handles a stop request. If reason is wire.ReasonPerson, it creates the latch and makes agentd exit. For any
+// other reason, it only records why the service manager is about to stop agentd.
 func (a *Agent) Stop(reason string) error {
 	if reason != wire.ReasonPerson {
 		a.mu.Lock()

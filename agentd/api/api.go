@@ -57,8 +57,9 @@ import (
 type Agent interface {
 	Identity() wire.Identity
 	Status() wire.AgentStatus
-	// Stop stops agentd and creates the latch if reason is wire.ReasonPerson. For any other reason, it only
-	// records why the service manager is about to stop agentd. It does not wait for agentd to exit.
+	// Stop handles a stop request. If reason is wire.ReasonPerson, it creates the latch and stops agentd. For any
+	// other reason, it only records why the service manager is about to stop agentd. It does not wait for agentd to
+	// exit.
 	Stop(reason string) error
 	Start() error
 	Restart() error

@@ -41,7 +41,7 @@ func (c *slotConn) Read(p []byte) (int, error) {
 	n, err := c.stream.Read(p)
 	if n > 0 {
 		c.mu.Lock()
-		if c.handingOver && !c.used { // data arrived during the handover, so the old agentd must answer
+		if c.handingOver && !c.used { // a request arrived during the handover: restore the deadline and serve it here
 			c.stream.SetReadDeadline(c.deadline)
 		}
 		c.used = true

@@ -125,7 +125,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	sum := sha256.New()
 	_, err = io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
 	state := wire.FileAsItWas
-	if err == nil { // a short read is fine, because sysfs files can be shorter than their reported size
+	if err == nil { // ignore the number of bytes copied: sysfs files can be shorter than their reported size
 		err = f.Unchanged(file, i)
 	}
 	if err != nil {

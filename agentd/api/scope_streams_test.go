@@ -162,7 +162,7 @@ func (a *scopeTest) links() string {
 	return mine
 }
 
-// code reads the path and returns the error code of the response.
+// code requests the file at path with the token of the workspace "mine", and returns the error code of the response.
 func (a *scopeTest) code(path string) string {
 	var e wire.Error
 	if err := json.Unmarshal(a.ask(a.mine, "GET", wire.PathFiles+url.PathEscape(path), "").Body.Bytes(), &e); err != nil {

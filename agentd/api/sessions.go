@@ -248,10 +248,10 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 	return nil
 }
 
-// handToHost passes a client's connection to the session host, along with the bytes already read from the
-// client (`read`). Older versions of the session host cannot take over a connection; for those, handToHost also
-// returns the start of the response, and the caller must relay the rest. If the session host hangs up, its
-// session has just finished. handToHost then retries until that process has exited, and returns a nil HostConn.
+// handToHost passes a client's connection to the session host, along with the bytes already read from the client
+// (`read`). Older versions of the session host cannot take over a connection; for those, handToHost also returns the
+// start of the response, and the caller must relay the rest. If the session host hangs up, its session has just
+// finished. handToHost then reconnects until the session host has exited, and returns a nil HostConn.
 func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()

@@ -18,7 +18,7 @@ func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	}
 	path := filepath.Join(s.Sessions.Run, id+".auth")
 	lender, leave, err := s.sshAgents.Open(path)
-	if err != nil { // the runtime directory can be on the disk that needs repair
+	if err != nil { // the runtime directory may be on a full or read-only disk, so try the fallback directory
 		if dir, unusable := installation.PrepareFallback(s.Sessions.Dirs()); unusable == nil {
 			path = filepath.Join(dir, id+".auth")
 			lender, leave, err = s.sshAgents.Open(path)

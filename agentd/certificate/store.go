@@ -83,7 +83,7 @@ func (s *Store) reload() {
 		case err != nil:
 			damaged[i] = name + ": " + err.Error()
 		case had[i].Same(h) && had[i].chain == h.chain:
-			held[i] = had[i] // keep the old value and its random renewal time
+			held[i] = had[i] // the file is unchanged, so keep the value in memory and its random renewal time
 		default:
 			held[i] = h
 		}

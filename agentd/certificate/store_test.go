@@ -260,7 +260,8 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	}
 }
 
-// Package time parses times that it cannot encode: those in the zone +24:00, and those after the year 9999 in UTC.
+// Package time can parse some times that it cannot encode again: those in the zone +24:00, and those after the year
+// 9999 in UTC. Such a time in the plane's answer must not cause a panic when the certificate is stored.
 func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	d := &disk{files: map[string][]byte{}, left: -1}

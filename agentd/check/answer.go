@@ -84,8 +84,9 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 			poke(l.work)
 			return idleWait
 		}
-		// The wait counts from the start of this check, but the doubt counts from its answer. The bounds
-		// matter if the clock was set during the check.
+		// Schedule the check that confirms the deletion. The returned wait counts from the start of this check, but
+		// the gap l.pace.doubt() counts from its answer, so add the time that this check took. That time is clamped,
+		// in case the clock was set during the check.
 		return min(max(now.Sub(l.started), 0), l.pace.doubt()) + max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
 	case r.Code == wire.CodeBehind:
 		l.revokedAt = time.Time{}

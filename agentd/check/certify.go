@@ -67,8 +67,8 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 	}
 	defer c.Close()
 	if err := c.Reach(ctx); err != nil {
-		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker even though checks
-		// still work. They do not use this certificate yet.
+		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker. That would be wrong, because
+		// checks do not use this certificate yet and still work.
 		err = fmt.Errorf("cannot use the client certificate at %s: %s", at, err)
 		l.setProblem(err.Error())
 		return false, err

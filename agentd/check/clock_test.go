@@ -149,7 +149,7 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 	})
 }
 
-// Setting the clock back does not make the last confirmation look recent (R5).
+// Setting the clock back does not make the plane's last answer look recent (R5).
 func TestClockStepDoesNotMakeConfirmationFresh(t *testing.T) {
 	p := &fake{answer: ok(60)}
 	onHost(t, p, func(h *host, l *Loop) {

@@ -89,7 +89,7 @@ func (h *hostile) rotate(c credential.Credential, req wire.RotateRequest) error 
 	d, err := secret.ParseDigest(req.Digest)
 	known := slices.Contains(h.rotated, d)
 	if err != nil || !known && h.once && len(h.rotated) > 0 || h.IntN(3) == 0 {
-		return errors.New("connection reset") // not wire.CodeBehind, which would make the machine change to the new secret
+		return errors.New("connection reset") // do not use wire.CodeBehind: it makes the machine switch to the new secret
 	}
 	if !known {
 		h.rotated = append(h.rotated, d)

@@ -405,8 +405,8 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, held 
 	}
 	cred, ok := l.Store.Present()
 	if !ok || !cred.Answers.Equal(*req.Rotate) {
-		// This bearer token predates the rotation request and so cannot satisfy it. Finish switching to this
-		// token first; the following token will satisfy the request.
+		// The presented bearer token predates the rotation request and so cannot satisfy it. Finish switching to that
+		// token first. The next rotation then creates a token that satisfies the request.
 		if h := certs.Current(); moved && h != nil {
 			return false, l.certify(ctx, client, h)
 		}

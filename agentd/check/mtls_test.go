@@ -47,7 +47,7 @@ type row struct {
 	url           string        // the URL that the plane names for its mutual TLS listener
 	dialed        []string      // the URLs at which the machine presented a certificate
 	interval      float64       // seconds between two checks
-	claims        int64         // the generation that the plane names in its answers to checks; 0: the real one
+	claims        int64         // if not 0, answers to checks report this generation instead of the real one
 	lie           time.Duration // offset of the plane's clock; it is added to all times in the plane's answers
 	hostile       *hostile      // if set, it answers in place of the plane
 

@@ -7,7 +7,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// initSteady prepares a loop that does not spread its second check, so that tests know when it comes.
+// initSteady initializes l so that the wait before its second check is a normal interval, not a random part of one.
+// Tests then know when that check is due.
 func initSteady(l *Loop) {
 	l.Init()
 	l.pace.told = wire.MaxInterval

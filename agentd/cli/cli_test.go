@@ -74,7 +74,8 @@ type unreadable struct{ credential.Dir }
 
 func (unreadable) Read(string) ([]byte, error) { return nil, syscall.EIO }
 
-// For a machine that is not admitted, enroll replaces the signers with those of the bundle.
+// An unreadable credential must cause an error. If it counted as missing, enroll would treat the machine as not
+// admitted, and replace its signers with those of the bundle.
 func TestEnrollDoesNotTakeUnreadableCredentialForMissing(t *testing.T) { // R6
 	creds := credential.Open(unreadable{})
 	if _, err := admitted(creds, "https://plane.example", false); err == nil || fault.Of(err).Code != "credential_unreadable" {

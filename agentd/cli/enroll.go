@@ -149,7 +149,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
 	// update leaves the version and the keys as they were.
 	if machine != "" {
-		if err := e.proxy.apply(ctx, e.Notef); err != nil { // the update succeeds only if the new version reaches the plane
+		if err := e.proxy.apply(ctx, e.Notef); err != nil { // set the proxy first: the new version must reach the plane
 			return err
 		}
 		if err := e.updateOlder(ctx, bundle); err != nil {
@@ -389,8 +389,8 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
 }
 
-// fitRuntime chooses a runtime directory outside /run/user for a new service, unless systemd will manage that
-// service. `checked` is the output of `register --check`.
+// fitRuntime moves the runtime directory of a new service out of /run/user if systemd will not manage that service.
+// `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
 	if err == nil || e.String("runtime") != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {

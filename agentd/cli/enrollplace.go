@@ -39,7 +39,7 @@ func (e *enrolling) findDirs() error {
 		}
 	}
 	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
-		e.dirs.Runtime = rec.RuntimeDir // the installed agent and its sessions have their sockets there
+		e.dirs.Runtime = rec.RuntimeDir // keep the recorded directory: the agent and its sessions have their sockets in it
 	}
 	if r := e.String("runtime"); r != "" {
 		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {

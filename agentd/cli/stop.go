@@ -25,7 +25,8 @@ import (
 const (
 	endWait   = 15 * time.Second
 	startWait = 15 * time.Second
-	// startAgainAfter is how long a start command may have no effect before it is repeated once.
+	// startAgainAfter is how long `agentd start` waits before it repeats the service's start command. It repeats the
+	// command only once, and only if no agent is running yet.
 	startAgainAfter = time.Second
 )
 

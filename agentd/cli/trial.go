@@ -122,7 +122,7 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 func (o *overseer) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveWithin)
 	defer cancel()
-	o.mint.call(ctx, "POST", wire.PathRestart, nil, nil) // the status below shows whether it worked
+	o.mint.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
 		if o.mint.call(ctx, "GET", wire.PathStatus, nil, &st) == nil && st.Artifact != o.artifact {

@@ -219,7 +219,8 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error 
 	if err := s.fs.Rename(tmp, names[i]); err != nil {
 		return err
 	}
-	// If both names are links to the same file, rename(2) does nothing and keeps both names.
+	// Remove tmp in case it still exists: if both names are links to the same file, rename(2) does nothing and keeps
+	// both.
 	if err := s.fs.Remove(tmp); err != nil {
 		return err
 	}

@@ -66,8 +66,9 @@ const (
 	previousPlaneFile = "plane.previous"
 )
 
-// askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the
-// plane's URL or roots have changed. The limit applies only to the system's roots and to replaced roots.
+// askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the plane's
+// URL or roots have changed. The limit applies only if the previous configuration trusted the system's roots, or if
+// its roots differ from the current ones.
 const askPreviousFor = 30 * 24 * time.Hour
 
 // Try tests a proposed plane configuration p. It returns an error unless the plane at that URL recognizes this

@@ -122,8 +122,8 @@ func works(context.Context, Plane, *wire.Material) error { return nil }
 func wants(kind string, version int64) map[string]int64 { return map[string]int64{kind: version} }
 
 // The plane has changed its root and then its URL, and an install gives a new machine the new URL and both roots. The
-// statement about the new root names only the old URL. The machine must accept it nevertheless and drop the retired
-// root. It must refuse such a statement if it adds a root.
+// statement about the new root names only the old URL. The machine must still accept that statement and drop the
+// retired root. But it must refuse a statement for the old URL that adds a root.
 func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)

@@ -131,8 +131,8 @@ type pausingConn struct {
 	dialer *pausingDialer
 }
 
-// pass counts only large transfers, which contain the files. Short messages about the copy are not
-// delayed.
+// pass counts a read or write of n bytes, and pauses it if the total reaches the limit. It ignores transfers under 1
+// KiB, so that only file content is delayed and not the short messages about the copy.
 func (h *pausingDialer) pass(n int) {
 	if n < 1<<10 {
 		return

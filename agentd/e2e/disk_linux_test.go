@@ -133,7 +133,7 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 	}
 	free := m.fill()
 	_, err = m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
-	if err != nil { // this must work, because the session is then stored in the runtime directory
+	if err != nil { // Create must succeed: on a full disk, the session is stored in the runtime directory
 		t.Errorf("a session on a full disk: %v", err)
 	}
 	if err := m.client().Remove(ctx(t), m.data+"/filler", "", false); err != nil {

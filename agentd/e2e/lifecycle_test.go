@@ -21,7 +21,8 @@ import (
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	m, p, _ := installed(t)
 	svc := wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
-		// The first start has no effect, as with a service manager that has not yet noticed the end of the agent.
+		// The first run of this command only creates the directory "ignored" and starts nothing. This simulates a
+		// service manager that has not yet noticed that the agent has exited.
 		Start: []string{"sh", "-c", fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid", m.data, m.run, m.root)}}
 	b, _ := json.Marshal(svc)
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
@@ -46,7 +47,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
-	// A start of agentd itself does not remove the latch, so agentd exits at once.
+	// Running `agentd run` does not remove the latch, so agentd exits at once.
 	for range 2 {
 		m.launch()
 		if exit := m.waitExit(); exit != 0 {

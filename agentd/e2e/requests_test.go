@@ -113,7 +113,7 @@ func awaitReason(t *testing.T, p *fakeplane.Plane, reason string) {
 func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 }) // a restart during the rotation delays the next check
+	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 }) // a restart before this would delay the next check
 	for _, err := range []error{os.Remove(m.data + "/current"), os.Symlink(bin, m.data+"/current")} {
 		if err != nil {
 			t.Fatal(err)

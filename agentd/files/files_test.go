@@ -212,7 +212,7 @@ func TestMergeReplacesAndAddsMembers(t *testing.T) {
 	if err := merge(source); err != nil {
 		t.Fatal(err)
 	}
-	checkContent(t, dir+"/settings.json", source) // a new file has exactly the content that was sent
+	checkContent(t, dir+"/settings.json", source) // merging into a missing file stores the content exactly as sent
 	if err := merge(`{"c":12345678901234567890.10, "b": "<gone>", "é": null}`); err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 		return wire.Refuse(wire.CodeNotJSON, "the content is not a JSON object: %v", err)
 	}
 	sent := source.Bytes()
-	w.content.Sum = nil // the checksum was verified above
+	w.content.Sum = nil // w.receive has verified the checksum, which would not match the merged content
 	for range mergeTries {
 		content := sent
 		if st != nil {

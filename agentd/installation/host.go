@@ -84,8 +84,8 @@ func Foreign(data string) (bool, error) {
 	if err != nil || s.Runs(thisHost()) != data {
 		return err == nil, err
 	}
-	// The other host that seems to hold the lock may be this host under its former hostname. Return an error,
-	// so that the service manager tries again.
+	// If another host seems to hold the lock, it may really be this host under its former hostname. Return an error
+	// instead of true, so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the host %s has the same OS machine ID as this host and has locked %s", rival, data)
 	}

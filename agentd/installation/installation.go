@@ -142,7 +142,7 @@ func Prepare(run string) error {
 func PrepareFallback(d place.Dirs) (string, error) {
 	dir := d.Fallback(runtime.GOOS)
 	if dir != d.Runtime {
-		os.Mkdir(dir, 0o700) // if this fails, CheckPrivate decides
+		os.Mkdir(dir, 0o700) // ignore the error: dir may exist already, and CheckPrivate fails if it is unusable
 	}
 	return dir, CheckPrivate(dir)
 }

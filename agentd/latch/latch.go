@@ -60,9 +60,9 @@ func (l Latch) write(path string) error {
 
 // Clear turns the latch off.
 func (l Latch) Clear() error {
-	for _, path := range []string{l.temporary, l.lasting} { // Persist relies on this order
+	for _, path := range []string{l.temporary, l.lasting} { // temporary file first, so that a concurrent Persist notices
 		if path == l.temporary && installation.CheckPrivate(filepath.Dir(path)) != nil {
-			continue // a file of another account is no latch, and must not prevent a start
+			continue // a file in a directory that is not private is not a latch, and must not prevent a start
 		}
 		if err := durable.Remove(path); err != nil && exists(path) {
 			return fmt.Errorf("cannot record that the agent is no longer %s: %w; log in with ssh, and make the directory writable first", l.word, err)
@@ -88,7 +88,7 @@ func (l Latch) inFallback() bool {
 // Persist moves a temporary latch to the data directory if that directory has become writable.
 func (l Latch) Persist() {
 	if l.Temporary() && l.write(l.lasting) == nil && os.IsNotExist(os.Remove(l.temporary)) {
-		durable.Remove(l.lasting) // a person has cleared the latch meanwhile
+		durable.Remove(l.lasting) // the temporary file is gone, so a person has cleared the latch meanwhile: undo the write
 	}
 }
 

@@ -25,8 +25,9 @@ type Groups struct {
 	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
-	// File, if it is set, keeps the account's groups for the next agent. That agent can inherit a lost group from
-	// a supervising script or an old login, and must not treat the difference as intended.
+	// File, if set, is the path of a file that records the account's groups for later agentd processes. Such a
+	// process can inherit a group that the account has since lost, from a supervising script or an old login. The
+	// record keeps it from treating that difference as intentional.
 	File string
 
 	mu      sync.Mutex   // held during a comparison

@@ -36,8 +36,9 @@ var ownVariables = []string{"HOME", "USER", "LOGNAME", "SHELL", "TERM", "PWD", "
 	"SSH_CLIENT", "SSH_CONNECTION", "SSH_TTY", "SSH_ORIGINAL_COMMAND", "SSH_USER_AUTH",
 	"XDG_SESSION_ID", "XDG_SESSION_TYPE", "XDG_SESSION_CLASS"}
 
-// passedOn reports whether sessions inherit a variable of the login. The directory /run/user/UID can disappear with
-// the login, so agentd sets the two variables that name it only while it exists. Other values come from the person.
+// passedOn reports whether sessions inherit a variable of the login. XDG_RUNTIME_DIR and DBUS_SESSION_BUS_ADDRESS are
+// not inherited if they point into /run/user, because that directory can disappear with the login. agentd sets them
+// itself while the directory exists. Any other value of these two was chosen by the person, and is inherited.
 func passedOn(name, value string) bool {
 	if name == "XDG_RUNTIME_DIR" || name == "DBUS_SESSION_BUS_ADDRESS" {
 		return !strings.Contains(value, "/run/user/")

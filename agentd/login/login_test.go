@@ -30,7 +30,8 @@ func TestLocaleOfServiceDoesNotOverrideLogin(t *testing.T) {
 	}
 }
 
-// Rootless docker and podman tell people on hosts without logind to set XDG_RUNTIME_DIR themselves.
+// A login's XDG_RUNTIME_DIR outside /run/user must reach sessions. On hosts without logind, rootless docker and
+// podman tell people to set this variable themselves.
 func TestOwnRuntimeDirectoryOfLoginIsPassedOn(t *testing.T) {
 	for dir, want := range map[string]bool{"/home/dana/.docker/run": true, "/run/user/1000": false} {
 		kv := "XDG_RUNTIME_DIR=" + dir

@@ -70,7 +70,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		// same order again and then ignore the failure report as outdated.
 		return nil
 	}
-	r.announced.Store(false) // clear the flag first, because a check may set it again during the request
+	r.announced.Store(false) // clear it before the request, so that a check can set it again during the request
 	r.Journal.Forget(r.Now())
 	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.lanes)), Idle: b.orders == 0 && r.Sessions.Idle()})
 	if rejected(err) { // this version of the plane does not support orders
@@ -79,8 +79,8 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	if err != nil {
 		return err
 	}
-	// Schedule another claim only if the plane sent an order, because it may ignore our report and offer that
-	// order again. Otherwise wait until a check says that orders are waiting, so that idle machines do not
+	// If the plane sent an order, schedule another claim, because the plane may ignore our report and offer that
+	// order again. If it sent none, wait until a check says that orders are waiting, so that idle machines do not
 	// poll.
 	next := time.Duration(never)
 	if wire.IsOrderID(offer.ID) {

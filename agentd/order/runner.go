@@ -104,7 +104,8 @@ type start struct {
 	lane  string
 	alone bool
 	claim int64 // see wire.OrderOffer
-	// The expiry applies to this time and not to the start, because preparing a workspace can take long.
+	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of
+	// its session, because preparing a workspace can take long.
 	fetched time.Time
 }
 

@@ -184,7 +184,8 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 			*v = 0
 		}
 	}
-	// The machine stores and repeats the time of a request. Package time parses some times that it cannot encode.
+	// Drop a request whose time cannot be encoded, because the machine must store that time and send it back. Package
+	// time parses some times that it cannot encode.
 	for _, at := range []**time.Time{&a.Requests.Rotate, &a.Requests.Logs, &a.Requests.Probe} {
 		if _, err := json.Marshal(*at); err != nil {
 			*at = nil

@@ -122,8 +122,8 @@ func TestRequestContainsGateToken(t *testing.T) {
 	}
 }
 
-// Package time parses the zone +24:00, but cannot encode it. The machine stores the time of a rotation request, and
-// repeats the time of every request in its checks.
+// Package time parses the zone +24:00, but cannot encode it. The client must ignore a request with such a time,
+// because the machine stores the time of a rotation request, and repeats the time of every request in its checks.
 func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	p, doc := fakeplane.Start(t)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {

@@ -218,8 +218,8 @@ func (k *Keeper) takeOwn() {
 	}
 }
 
-// settle merges agentd's own blockers with those from the probes, and calls k.Changed if their codes or
-// severities have changed, or after the first probe run. Existing blockers keep their `Since` timestamps.
+// settle merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
+// calls k.Changed if the codes or severities have changed, and also the first time that every probe has a result.
 func (k *Keeper) settle() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}

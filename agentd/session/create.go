@@ -124,7 +124,8 @@ func (m *Manager) startIn(ctx context.Context, cfg *shim.Config) error {
 	return err
 }
 
-// lackedSpace reports whether a session host could not create its files. It reports errors only as text.
+// lackedSpace reports whether a session host failed because the disk or the quota is full. It compares the error's
+// text, because a session host reports errors only as text.
 func lackedSpace(err error) bool {
 	return err != nil && (strings.HasSuffix(err.Error(), syscall.EDQUOT.Error()) || strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()))
 }

@@ -43,7 +43,8 @@ func (m *Manager) usesReserve() bool {
 			m.hasReserve.Store(true)
 		}
 	})
-	// Check the owner each time: after a cleaner has removed the directory, another account can create it.
+	// Check the owner each time: if a cleaner of temporary files removes the directory, another account can create it
+	// again.
 	return m.hasReserve.Load() && installation.CheckPrivate(m.fallback()) == nil
 }
 

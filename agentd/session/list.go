@@ -40,7 +40,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	for i, id := range ids {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
 			ended[id], out[i] = e, e.session
-			out[i].Machine = machine // the ID changes if the machine is admitted again
+			out[i].Machine = machine // the cached machine ID is stale if the machine was admitted again
 			continue
 		}
 		gate <- struct{}{}

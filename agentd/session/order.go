@@ -48,7 +48,8 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if a := m.alone; a != nil && a.session != id {
-		// The order is reported as ended once its exit record exists, even if its session host is still alive.
+		// The order stops excluding other sessions once its exit record exists, even if its session host is still
+		// alive, because from then on the order is reported as ended.
 		dir := m.dirOf(a.session)
 		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || shim.StateOf(dir) != shim.Gone) {
 			return &AloneError{a.order}

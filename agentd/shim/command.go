@@ -263,7 +263,7 @@ func (c *command) resize(rows, cols uint16) {
 	if c.tty == nil || rows == 0 || cols == 0 {
 		return
 	}
-	if raw, err := c.tty.SyscallConn(); err == nil { // pty.Setsize would make the file blocking
+	if raw, err := c.tty.SyscallConn(); err == nil { // avoid pty.Setsize, which would make the file blocking
 		raw.Control(func(fd uintptr) {
 			unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: rows, Col: cols})
 		})

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// readyFD is the file descriptor on which the session host reports to agentd. It writes '+' when
-// the session has started, or '-' and an error message if that failed. It writes Idle when the
-// session has ended and agentd can send the next one.
+// readyFD is the file descriptor on which the session host reports to agentd. The session host writes '+' when the
+// session has started, or '-' and an error message if the start failed. It writes Idle when the session has ended and
+// agentd can send the next one.
 const (
 	readyFD = 3
 	Idle    = '.'

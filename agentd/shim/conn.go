@@ -191,7 +191,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	}()
 	c.send()
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
-		<-received // closing a TCP connection with unread input would discard the data that is still being sent
+		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
 	}
 	c.nc.Close()
 	<-received
@@ -255,10 +255,10 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	}
 }
 
-// starter tracks the first client to attach, which must not miss any output (R34). If it disconnects, the spool
-// keeps its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another
-// client takes over the role by attaching at or after the starter's offset. To leave for good, a client
-// acknowledges the largest possible offset before disconnecting.
+// starter tracks the first client to attach, which must not miss any output (R34). If it disconnects, the spool keeps
+// its unacknowledged output for reconnectWindow, regardless of other clients. During that time, another client
+// becomes the starter if it attaches at or after the last offset that the starter acknowledged. A starter that will
+// not reconnect acknowledges the largest possible offset before it disconnects, so that no output is kept for it.
 type starter struct {
 	known bool
 	name  string

@@ -188,8 +188,8 @@ func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 	}
 }
 
-// The client still sends acknowledgements when the session host closes the connection. Over
-// TCP, that could discard the last frames.
+// The client is still sending acknowledgements when the session host closes the connection. Closing a TCP connection
+// with unread input could discard the last frames to the client.
 func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -356,7 +356,7 @@ type slowConn struct {
 
 func newSlowConn(c net.Conn, w link, torn *int) *slowConn {
 	l := &slowConn{Conn: c, link: w, breaks: torn, inFlight: make(chan []byte, 4), closed: make(chan struct{})}
-	// If a connection is this slow, the session host closes it before the handshake is complete.
+	// Count a connection this slow as broken, because the session host closes it before the handshake is complete.
 	if time.Duration(w.slowReads)*w.pause >= helloTimeout {
 		*torn++
 	}

@@ -70,7 +70,7 @@ const (
 // StateOf reports whether the session host of the session in dir is alive.
 func StateOf(dir string) State {
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_RDWR, 0)
-	if errors.Is(err, unix.EROFS) { // otherwise every ended session on a read-only disk would count as running
+	if errors.Is(err, unix.EROFS) { // retry read-only, or every ended session on a read-only disk would count as running
 		f, err = os.Open(filepath.Join(dir, LockFile))
 	}
 	if errors.Is(err, fs.ErrNotExist) {

@@ -45,9 +45,10 @@ func (c *command) limit(d time.Duration) (stop func()) {
 	}
 }
 
-// awaitGroup gives the other processes of a command that exceeded its time limit until killAt to end, and then
-// kills them. A shell exits at once after SIGTERM, while its children may still clean up. The ID of a process
-// group is not reused while the group has a member.
+// awaitGroup is for a command that has exceeded its time limit. It waits until killAt for the rest of the command's
+// process group to end, and then kills the group. The wait is needed because a shell exits at once after SIGTERM,
+// while its children may still be cleaning up. Signalling the group is safe, because its ID is not reused while it
+// has a member.
 func awaitGroup(group int, killAt time.Time) {
 	for !killAt.IsZero() && unix.Kill(-group, 0) == nil {
 		if !time.Now().Before(killAt) {

@@ -184,7 +184,7 @@ func (c client) follow() (out []byte, exit frame.ExitStatus, err error) {
 				return out, exit, err
 			}
 			out = append(out, data...)
-			c.Write(frame.AppendOffset(nil, frame.Ack, int64(len(out)))) // the session host has closed the connection, so this fails
+			c.Write(frame.AppendOffset(nil, frame.Ack, int64(len(out)))) // ignore the error: the session host may have disconnected
 		case frame.Exit:
 			return out, exit, frame.ParseJSON(p, &exit)
 		case frame.Error, frame.Lost:
@@ -419,8 +419,8 @@ func TestReplayReportsUnreadableSpool(t *testing.T) {
 }
 
 func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
-	// The session host sends SIGTERM after a second. A child that has not set its trap by then dies at once, and
-	// prints nothing.
+	// The session host sends SIGTERM after a second. A child that has not set its trap by then dies at once and
+	// prints nothing, so the test also accepts empty output.
 	child := `trap 'while kill -0 $PPID; do sleep 0.01; done; echo cleaned; exit' TERM; printf "began "; sleep 1000 & wait`
 	h := startSession(t, func(c *shim.Config) { c.TimeoutS = 1 }, "sh", "-c", `sh -c "$0" 2>/dev/null; exit 0`, child)
 	out, exit := h.attached(frame.AttachRequest{}).followed(t)

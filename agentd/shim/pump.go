@@ -21,7 +21,7 @@ const (
 
 // pumps copy the command's outputs to an outputWriter, with one goroutine for each output.
 //
-// A pump never discards output that it has read, and never stops while there is output to read. It stops only
+// A pump never discards output that it has read. Unless it reaches the limit maxFinalRead, it stops only
 // when it would have to wait. The time that a write takes does not count as idle time, because the command may
 // produce more output meanwhile.
 type pumps struct {
@@ -119,7 +119,7 @@ func (p *pumps) idleFor(d time.Duration) bool {
 // stop makes the pumps read what is available now, and then end.
 func (p *pumps) stop() {
 	p.mu.Lock()
-	defer p.mu.Unlock() // a stopping pump clears its read deadline, so set the deadlines under the lock
+	defer p.mu.Unlock() // hold the lock, or a stopping pump could clear its read deadline before it is set below
 	p.stopping = true
 	for _, f := range p.outs {
 		f.SetReadDeadline(time.Unix(1, 0))

@@ -156,7 +156,7 @@ func (l *Lender) Serve(client net.Conn) {
 			return
 		case r := <-l.requests:
 			client.SetDeadline(time.Now().Add(answerTimeout))
-			client.Write(r.message) // a write error makes the read fail too
+			client.Write(r.message) // ignore the error: if the write fails, reading the answer fails too
 			r.answer <- <-answers
 			client.SetDeadline(time.Time{})
 		}

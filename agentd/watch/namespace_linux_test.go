@@ -79,7 +79,7 @@ func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
 		!strings.Contains(ev.Error.Message, dir+"/new2") || !strings.Contains(ev.Error.Hint, "sysctl user.max_inotify_watches=") {
 		t.Errorf("%+v %+v", ev, ev.Error)
 	}
-	// The end of a watch frees its inotify watches.
+	// The ended watch has freed its inotify watches, so a new watch fits within the limit.
 	startWatch(t, s, Target{Path: dir, Shallow: true})
 	limit("max_inotify_instances", 1)
 	var refused *wire.Refusal

@@ -130,8 +130,8 @@ func TestCreateAndEnterKeepChangesInCheckout(t *testing.T) {
 	}
 }
 
-// Git hosting sites show URLs that contain the user name of the person who clones. Such URLs can be in the records of
-// older agents and in people's checkouts, so the comparison of two URLs ignores the user name.
+// Git hosting sites show URLs that contain the user name of the person who clones. Such URLs can be in people's
+// checkouts and in workspace records that older agents wrote, so the comparison of two URLs ignores the user name.
 func TestUserNameInURLIsIgnored(t *testing.T) {
 	w := newTestManager(t)
 	path := w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}}).Path
@@ -284,8 +284,8 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 	}
 }
 
-// If one workspace were inside another one, removing the outer one would delete files of the inner
-// one, and its token could read them.
+// If one workspace were inside another, removing the outer one would delete the files of the inner one. A token for
+// the outer one could also read those files.
 func TestWorkspacesCannotOverlap(t *testing.T) {
 	w := newTestManager(t)
 	outer := w.create(wire.WorkspaceRequest{Name: "outer", Root: w.dir + "/roots/a"}).Path
@@ -348,7 +348,7 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	}
 }
 
-// The shell and, with repositories, git must exist before the prepare script runs.
+// The prepare script runs only if the shell exists. If the workspace has repositories, git must exist too.
 func TestMissingToolIsReportedBeforePrepare(t *testing.T) {
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "shell", Shell: w.dir + "/no-such-shell", Prepare: "touch " + w.dir + "/ran"})

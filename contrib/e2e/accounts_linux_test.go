@@ -16,8 +16,9 @@ import (
 	"fleet.example/fleet/plugins/logind"
 )
 
-// TestCompanyHost has an account of a Windows domain, a ~/.config of root, a strict logind, a hidden process 1,
-// POSIXLY_CORRECT, and a fingerprint that is not of the preferred host key. It runs each remedy as fleet prints it.
+// TestCompanyHost installs on a host with several difficulties: the account belongs to a Windows domain, root owns
+// its ~/.config, logind has KillUserProcesses on, /proc hides process 1, and POSIXLY_CORRECT is set. The test also
+// passes the fingerprint of a host key other than the preferred one. It runs each remedy exactly as fleet prints it.
 func TestCompanyHost(t *testing.T) {
 	t.Parallel()
 	needs(t, "sudo")
@@ -101,7 +102,8 @@ systemctl restart systemd-logind`)
 		t.Errorf("the remedy does not help: %s", out)
 	}
 
-	// The system service of such an account works too, and has the login's limits in place of those of RHEL 8.
+	// The agent of such an account also works as a system service. Its sessions get the resource limits of a login,
+	// not systemd's defaults, which the test lowers to those of RHEL 8.
 	w.must("fleet", "uninstall", "plain")
 	w.sh(h, "root", `echo 'ALL ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/all
 echo '* - nofile 8192' >/etc/security/limits.d/files.conf

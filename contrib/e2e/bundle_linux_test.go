@@ -54,7 +54,8 @@ func (c console) asksToJoin(flags string) (string, <-chan error) {
 	return c.enrollStatus(c.h, c.account, "waiting").Code, done
 }
 
-// joins enrolls the host with fleet-join.sh, and records its address for orders.
+// joins enrolls the host with fleet-join.sh. It then records the machine's audience on the workstation, so that
+// orders can be addressed to the machine.
 func (c console) joins(name, flags string) {
 	c.t.Helper()
 	c.gets("fleet-join.sh", signedBuild{})
@@ -122,7 +123,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.runsBuild(next)
 	dana.types("$agentd signers ls", 0, "colleague")
 
-	// An order that runs an update survives it, both if the new version fails and if it works.
+	// An order that updates the agent survives the update, whether the new version works or fails.
 	dana.orders("box", `"$FLEET_AGENTD" update broken.sh`, 1)
 	dana.types("cat order.out", 0, "the machine runs the former version again")
 	dana.runsBuild(next)
@@ -137,8 +138,8 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("rm "+dataGlob+"/latch && $agentd update next.sh", 0, "updated to 900.0.0")
 	dana.runsBuild(next)
 
-	// An older bundle keeps the installed version, even though the bundle does not know the key that signed that
-	// version.
+	// Running an older bundle leaves the installed version in place, even though the bundle does not know the key
+	// that signed the installed version.
 	dana.types("sh fleet-join.sh", 0, "the agent keeps version 900.0.0")
 	dana.runsBuild(next)
 

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/contrib/released"
 )
 
-// restartAccount does to the services of dana what a reboot does.
+// restartAccount restarts dana's user services, as a reboot would.
 const restartAccount = "systemctl restart user@$(id -u dana)"
 
 const newMachineID = "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id"
@@ -79,8 +79,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	w.nothing(h1, "dana", "find ~ -name 'fleet-agent*'")
 }
 
-// If two hosts share a home, the released fleet registers only one service for both, and the second install takes it
-// over. The new fleet must give each host its own service.
+// If two hosts share a home, the released version of fleet registers only one service for both, and the second
+// install takes that service over. The fleet built from this tree must give each host its own service.
 func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
 	t.Parallel()
 	lab.Need(t)

@@ -98,8 +98,9 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 	if r.exit != 7 && r.exit != 1 {
 		t.Errorf("an install whose connection was reset: %s", r)
 	}
-	// If the host has sent nothing meanwhile, its shell still holds the lock. The next install makes sshd send, and the
-	// reset then ends the shell.
+	// If the host has sent nothing since the connection was cut, the shell of the failed install still holds the
+	// install lock. The next install makes sshd send on the old connection. The router then resets that connection,
+	// which ends the shell.
 	if err := errors.Join(w.lab.ResetForgotten(t.Context(), h), w.lab.Restore(t.Context(), h)); err != nil {
 		t.Fatal(err)
 	}

@@ -233,7 +233,7 @@ Host box
 		t.Errorf(`want the output "here", got %s`, r)
 	}
 
-	// systemctl restart returns before sshd listens.
+	// systemctl restart returns before sshd listens, so the test waits until this script prints nothing.
 	const sshdDown = "ss -Hltn 'sport = :2022' | grep -q . || echo sshd does not listen"
 
 	// A changed host key of the second jump host stops every connection, and the error
@@ -322,8 +322,8 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	}
 	w.noPlugins()
 
-	// The command that waits for the connection also prints the ProxyCommand's standard error.
-	// This works even if the mux opens the connection.
+	// fleet prints the ProxyCommand's standard error while it waits for the connection, even if the mux opens the
+	// connection.
 	w.must("fleet", "uninstall", "box")
 	talks := filepath.Join(w.dir, "talks")
 	script := "#!/bin/sh\necho a word of the program >&2\ntest ! -e " + w.dir + "/down || exit 3\nexec " + strings.NewReplacer("%h", "$1", "%p", "$2").Replace(ssh) + "\n"

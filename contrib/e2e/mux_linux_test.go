@@ -127,14 +127,14 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		t.Errorf(`want the unchanged input, "err" on standard error and exit 3, got %s`, r)
 	}
 
-	// A restarted agent rejects the old tokens of the mux, and the spare streams of the mux are
-	// closed. Commands must work nevertheless.
+	// After a restart of the agent, the mux's tokens are invalid and its spare streams are closed. Commands must
+	// still work.
 	w.must("fleet", "restart", "box")
 	if r := w.run("fleet", "exec", "box", "--", "echo", "again"); r.out != "again\n" {
 		t.Errorf(`want the output "again", got %s`, r)
 	}
 	w.must("fleet", "stop", "box")
-	w.poll("the stopped agent to refuse commands", func() error { // the agent answers until its last check has ended
+	w.poll("the stopped agent to refuse commands", func() error { // the agent runs commands until its last check has ended
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 255 || !strings.Contains(r.err, "stopped") {
 			return fmt.Errorf("%s", r)
 		}

@@ -67,7 +67,7 @@ func (s *station) make(args ...string) (artifacts int) {
 	return artifacts
 }
 
-// newFiles returns the paths that the host has added to its system directories.
+// newFiles returns the paths in the host's system directories that do not exist on this computer.
 func (s *station) newFiles() (paths []string) {
 	others := regexp.MustCompile(`^/var/(lib/(dpkg|rpm|systemd)|log/(journal|dpkg.log|lastlog|faillog|[bw]tmp))|^/etc/(\w+-|.pwd.lock)$`)
 	for _, dir := range []string{"/usr", "/etc", "/opt", "/var/lib", "/var/log"} {
@@ -232,7 +232,7 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 	s.local("test", "-s", s.dir+"/my state/fleet/artifact-sign")
 	s.as("root", "systemctl restart planed")
 	s.checkUpgraded()
-	s.as("root", "systemctl restart planed") // now with the installed unit
+	s.as("root", "systemctl restart planed") // checkUpgraded has removed the old unit, so this uses the installed one
 	s.checkShellsAndManual()
 	s.end()
 	s.as("root", "systemctl disable --now planed; /usr/local/lib/fleet/uninstall\n"+deletePlane)

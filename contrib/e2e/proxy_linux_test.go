@@ -31,8 +31,8 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 		return r.out
 	}
 
-	// If the plane is not reachable through the proxy from the login environment, the install ignores that proxy and
-	// succeeds.
+	// If the login environment names a proxy through which the plane cannot be reached, the install ignores that
+	// proxy and succeeds.
 	root.types("echo https_proxy="+plain.Address+" >/etc/environment && systemctl restart user@$(id -u dana)", 0, "")
 	prints("ignoring HTTPS_PROXY from the login environment", "", w.installArgs(h, "dana", "box")...)
 	if w.show("box").Agent.Proxy {
@@ -58,7 +58,8 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	w.fails(7, "connection refused", "proxy", "set", "box", "--proxy", "login", "--no-proxy", ip+"/32")
 	prints(plain.Address, "", "proxy", "show", "box")
 
-	// The running agent follows each change. A later install keeps the person's choice.
+	// The running agent applies each change of the proxy setting. A later install keeps the setting that the person
+	// chose.
 	prints("directly", "", "proxy", "set", "box", "--proxy", "off", "--force")
 	w.nothing(h, "dana", dataGlob+"/current/agentd status --json | grep -q 'connection refused' || echo the checks still work")
 	prints(secure.Address, secure.URL+"\r\n", "proxy", "set", "box", "--proxy-file", "-")
@@ -80,7 +81,7 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 		}
 	}
 
-	// With a damaged file, the agent keeps its proxy and reports the damage.
+	// If proxy.json is damaged, the agent keeps its current proxy and reports the damage.
 	dana.types("echo x >$(echo "+dataGlob+"/proxy.json)", 0, "")
 	dana.types("XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user kill --kill-whom=main -s HUP 'fleet-agent*'", 0, "")
 	w.poll("the blocker", func() error {

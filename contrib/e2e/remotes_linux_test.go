@@ -53,7 +53,7 @@ func difficult() []remote {
 
 		// Accounts with unusual start-up files, forced commands and home directories.
 		{account: lab.Account{Name: "noisy", Files: map[string]string{".bashrc": noise + "read -t 0.05 swallowed\nalias sh=false\ncd /usr\n" +
-			"PATH=/opt/bash:$PATH; set -efuC -o pipefail; export SHELLOPTS\n"}}, prepare: "mkdir -p /opt/bash; ln -s /bin/bash /opt/bash/sh", // as on RHEL
+			"PATH=/opt/bash:$PATH; set -efuC -o pipefail; export SHELLOPTS\n"}}, prepare: "mkdir -p /opt/bash; ln -s /bin/bash /opt/bash/sh", // sh is bash, as on RHEL
 			check: `ls -d /usr/.local /usr/fleet* 2>/dev/null || true`},
 		{account: lab.Account{Name: "wrapped"}, match: "ForceCommand /usr/local/bin/wrapper\nBanner /etc/passwd",
 			check: `find . -path ./.ssh -prune -o -newer .ssh/authorized_keys ! -type l -perm /022 -print`},

@@ -53,7 +53,7 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "kept"))
 		w.must("fleet", "stop", "box")
 		lifecycle(wire.LifecycleStopped)
-		w.sh(h, "root", "cd /home/dana; "+disk.damage) // take the space that the agent has freed
+		w.sh(h, "root", "cd /home/dana; "+disk.damage) // damage the disk again, to use up the space that the agent has freed
 		w.must("fleet", "start", "box")
 		lifecycle(wire.LifecycleRunning)
 		w.must("fleet", "restart", "box")

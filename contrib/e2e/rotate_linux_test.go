@@ -135,8 +135,8 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.poll("the next generation", generation(before+1))
 	})
 
-	// R20: the machine keeps the current and the previous generation. It renames its files only after
-	// the plane has accepted the new one.
+	// R20: the machine keeps the current and the previous generation. The test polls, because the machine renames its
+	// credential files only after the plane has accepted the new generation.
 	g := w.show("box").Credential.Generation
 	w.poll("the credential files", func() error {
 		files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && grep -ho '"generation":[0-9]*' credential credential.previous && ls`)

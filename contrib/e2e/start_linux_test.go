@@ -44,9 +44,9 @@ func commands(page string) []string {
 	return lines
 }
 
-// TestStartPageWorks types the commands of docs/start.md in order, on a new plane and a new
-// machine. The host names on the page lead to hosts of the lab. For this, the shell that
-// runs the commands sees other files in place of /etc/hosts and ssh's own configuration.
+// TestStartPageWorks types the commands of docs/start.md in order, on a new plane and a new machine. The shell that
+// runs the commands sees replacements for /etc/hosts and for ssh's configuration, so that the host names on the page
+// lead to hosts of the lab.
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)

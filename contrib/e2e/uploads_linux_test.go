@@ -53,8 +53,8 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 			var named []string
 			cut := 0
 			for i := range 5 {
-				// Cut the connection somewhere between the SSH handshake and the steps after the upload.
-				// In the last two rounds, the install can succeed, because the upload continues.
+				// Cut the connection somewhere between the SSH handshake and the steps after the upload. In the last
+				// two rounds, the install can succeed, because the upload resumes over a new connection.
 				n := 1 + random.Int64N(20<<10)
 				switch {
 				case i >= 3:

@@ -166,8 +166,9 @@ func (l *Lab) RefusePorts(ctx context.Context, h *Host, ports ...int) error {
 	return l.nft(ctx, rules...)
 }
 
-// ResetForgotten makes the router reset those SSH connections to the host that it no longer knows, when the host
-// next sends on them. By default, it drops their packets.
+// ResetForgotten changes how the router treats SSH connections to the host that it has forgotten (see
+// FlushConntrack). When the host next sends on such a connection, the router resets it. By default, the router drops
+// the packets.
 func (l *Lab) ResetForgotten(ctx context.Context, h *Host) error {
 	return l.nft(ctx, "insert rule ip lab forward ip saddr "+h.Addr()+" tcp sport 22 ct state invalid reject with tcp reset")
 }

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// findInit waits until nspawn has started the host's init, and records the PID of init. This is
-// the child that has PID 1 in its own PID namespace.
+// findInit waits until nspawn has started the host's init, and records the PID of init. It finds init as the child of
+// nspawn that has PID 1 in its own PID namespace.
 func (h *Host) findInit(b *boot, nspawn int, gone <-chan struct{}) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -116,8 +116,8 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 	if pid == 0 || n <= boots {
 		return errors.New("it has not started")
 	}
-	// While /run/nologin exists, accounts cannot log in; see pam_nologin(8). The file does not
-	// exist before systemd has mounted /run, so the socket of the message bus is checked first.
+	// While /run/nologin exists, accounts cannot log in; see pam_nologin(8). But the file is also missing before
+	// systemd has mounted /run. So first check that the socket of the message bus exists in /run.
 	if _, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/dbus/system_bus_socket", pid)); err != nil && !h.spec.NoSystemd {
 		return errors.New("it has no message bus yet")
 	}

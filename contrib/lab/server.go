@@ -85,9 +85,9 @@ func (h *Host) sshdConfig(port int, noSFTP bool, more string, keys []string) str
 	return mergeConfig(append(lines, keys...), more)
 }
 
-// mergeConfig appends extra to base. It removes keywords from base that extra sets outside
-// of a Match block, because sshd uses the first value of a keyword. Some keywords are
-// allowed only outside of Match; see sshd_config(5).
+// mergeConfig appends extra to base. sshd uses the first value of a keyword, so mergeConfig removes a line from base
+// if extra sets the same keyword outside of a Match block. It cannot put extra first: base could then end up inside a
+// Match block, where some keywords are not allowed; see sshd_config(5).
 func mergeConfig(base []string, extra string) string {
 	set := map[string]bool{}
 	for line := range strings.Lines(extra) {

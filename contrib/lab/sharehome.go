@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ShareHome mounts the account's home directory of h on the host `with` too, as a file server would.
-// The mount lasts until that host boots again.
+// ShareHome mounts an account's home directory from the host h on the host `with`, so that both share it, as with a
+// file server. The mount lasts until `with` boots again.
 func (h *Host) ShareHome(account string, with *Host) error {
 	a, err := h.account(account)
 	if err != nil {

@@ -86,7 +86,8 @@ func TestScenarios(t *testing.T) { // R9, R19
 		wg.Go(func() { sound(s.name, s) })
 	}
 	wg.Go(func() { sound("replicas", scenarios[1], "-replicas", "3") })
-	// This run uses no mutual TLS, because with it a restart during a rotation can cause a refusal. See docs/load.md.
+	// This run disables mutual TLS. With mutual TLS, the plane can refuse a check if it restarts during a rotation.
+	// See docs/load.md.
 	wg.Go(func() {
 		t.Run("no check is refused", func(t *testing.T) {
 			if r := small(t, planed, scenarios[1], "-mtls", "0"); r.Wrong.Refused > 0 {

@@ -67,7 +67,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
 		}
 	}
-	if !r.shared { // switch to separate connections only now; earlier, the initial rotations would triple the number of handshakes
+	if !r.shared { // on separate connections, the initial rotations would have tripled the handshakes, so switch only now
 		r.swarm.Separate()
 	}
 	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)

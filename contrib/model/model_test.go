@@ -85,8 +85,8 @@ func TestOnlyCurrentCredentialsWork(t *testing.T) { // R16, R20-R23, R25
 	}
 }
 
-// The plane accepts a machine's credential for a day. Then the machine rotates several times, and the
-// plane is restored from a backup that contains only the first credential.
+// A machine uses one credential for a day, and then rotates several times. The plane is then restored from a backup
+// that contains only the credential from before these rotations.
 func TestMachineReturnsAfterPlaneForgotRotations(t *testing.T) { // R21
 	dir := memory(t)
 	synctest.Test(t, func(t *testing.T) {

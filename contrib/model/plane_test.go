@@ -69,8 +69,8 @@ func (p *plane) open(create bool) error {
 		return err
 	}
 	p.store = st
-	// No request is running yet, so the following steps do not take the mutex. They must not wait while holding it,
-	// because a goroutine that blocks on a mutex stops synctest's clock.
+	// The following steps run without p.mu, which is safe because no request is running yet. They must not wait while
+	// holding p.mu, because a goroutine that blocks on a mutex stops synctest's clock.
 	if p.gateFile != "" {
 		if err := p.openGate(); err != nil {
 			return err

@@ -154,7 +154,7 @@ type box struct {
 	agents       []*agentProcess // usually one; two if a second agentd was started by mistake
 	installation secret.Digest
 	id           string // machine ID from the last admission
-	most         int64  // highest generation that the rotation requests so far allow
+	most         int64  // highest generation allowed, given the rotations requested so far
 }
 
 // known is a secret that was written to a disk or that an installer had.

@@ -34,7 +34,8 @@ func BenchmarkOrderStart(b *testing.B) {
 	w.must("fleet", "wait", "box", "--for", "ready")
 	var afterCheck, afterSubmit time.Duration
 	for b.Loop() {
-		// When an order ends, the machine asks for the next one without waiting for a check. Let that pass first.
+		// When an order ends, the machine asks for the next one without waiting for a check. Wait for a new check, so
+		// that the machine does not get the next order in this faster way.
 		last := w.show("box").LastCheck.Time
 		w.poll("the next check", func() error {
 			if w.show("box").LastCheck.Equal(last) {
@@ -66,7 +67,7 @@ func BenchmarkIdleAgent(b *testing.B) {
 		w.agentd = withoutBlockers(b, filepath.Join(root, ".cache/cross/linux-"+runtime.GOARCH))
 		pids[name] = w.agentForOrders(name).process.cmd.Process.Pid
 	}
-	time.Sleep(30 * time.Second) // a new agent rotates its credential and reports its readiness
+	time.Sleep(30 * time.Second) // wait until the new agents have rotated their credentials and reported their readiness
 	before := map[string]time.Duration{}
 	for name, pid := range pids {
 		before[name] = cpuTime(b, pid)

@@ -24,8 +24,9 @@ func postCheck(t *testing.T, url string) int {
 	return resp.StatusCode
 }
 
-// rollURL starts a URL rotation, which cannot finish while the machine "asleep" is down. The first step ends only
-// after fleet has reached the new URL, so rollURL repeats the command if it timed out before that.
+// rollURL starts a URL rotation. The rotation cannot finish while the machine "asleep" is down, so the command times
+// out. The rotation's first step ends only after fleet has reached the new URL. If the command times out during that
+// step, rollURL repeats it.
 func (w *world) rollURL(to string) {
 	w.t.Helper()
 	w.poll("fleet to reach the new URL", func() error {

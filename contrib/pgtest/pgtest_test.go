@@ -28,7 +28,7 @@ func TestRowSurvivesCrashAndFailover(t *testing.T) {
 		t.Errorf("the promoted standby returns %q, %v; want 7", got, err)
 	}
 
-	standby.lifeline.Close() // as when this process is killed
+	standby.lifeline.Close() // simulate the death of this process, which would close the pipe
 	must(t, standby.watcher.Wait())
 	<-standby.exited
 	if c, err := net.Dial("tcp", standby.Addr); err == nil {

@@ -34,7 +34,7 @@ type side struct {
 type comparison struct {
 	Base  side    `json:"base"` // the no-op handler, or bbolt in the comparison with PostgreSQL
 	Check side    `json:"check"`
-	Ratio float64 `json:"ratio"` // of the CPU times
+	Ratio float64 `json:"ratio"` // CPU time of Check divided by that of Base
 }
 
 func compare(base, check *target, l load, rounds int) (*comparison, error) {

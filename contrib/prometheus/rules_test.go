@@ -103,7 +103,7 @@ func exported(t *testing.T) []byte {
 
 func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	metrics := exported(t)
-	names := map[string]bool{"fleet_machines_by_blocker": true} // it has no series while no machine has a blocker
+	names := map[string]bool{"fleet_machines_by_blocker": true} // exported only while a machine has a blocker
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {
 		names[string(m[1])] = true
 		if string(m[2]) == "histogram" {

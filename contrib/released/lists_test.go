@@ -76,7 +76,7 @@ func TestLongListsWorkAcrossVersions(t *testing.T) {
 		want(11, "web-", fleet, "ls web-500 web-6000")
 		want(1, "web-6000", oldFleet, "show web-6000")
 
-		// Each plane finds the changes that the planes before it have made.
+		// In each round, the plane must list the machines that were renamed and labeled in the earlier rounds.
 		want(round, "new-", fleet, "ls -l changed=yes")
 		w.must(fleet, "rename", fmt.Sprint("web-100", round), fmt.Sprint("new-", round))
 		w.must(fleet, "label", fmt.Sprint("new-", round), "changed=yes")

@@ -24,7 +24,7 @@ func (w *world) sheds() {
 	w.await("answers with status 503", func() bool { return w.busy.Load() >= before+10 })
 }
 
-// Each outage lasts longer than a machine can be silent and still count as present.
+// Each outage lasts longer than the time after which a silent machine normally counts as absent.
 func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	slow(t)
 	readOnly := func(value string) func(*world) {
@@ -64,8 +64,8 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	}
 }
 
-// No machine sends a check here, as behind a balancer that has dropped all replicas. The plane therefore cannot
-// learn of the outage from the checks that it refuses.
+// In this test, machines send no checks during the outage, as if a balancer had dropped all replicas. The plane
+// therefore refuses no check, and must notice the outage in another way.
 func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)

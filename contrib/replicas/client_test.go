@@ -196,7 +196,8 @@ type traffic struct {
 	running sync.WaitGroup
 }
 
-// silence is how long machines stay present on a plane with the flag patient.
+// patient is a flag for planed. With this flag, a machine stays present for the duration `silence` after its last
+// check.
 const silence, patient = 20 * time.Second, "--check-interval=10s"
 
 func (w *world) startTraffic() *traffic {
@@ -279,7 +280,7 @@ func (tr *traffic) finish() {
 	tr.stop.Store(true)
 	tr.running.Wait()
 	var err error
-	w.await("a check of the store", func() bool { // the database can end a transaction at any time, for example if its clock jumps
+	w.await("a check of the store", func() bool { // retry SQL errors: the database can end any transaction, e.g. if its clock jumps
 		_, err = w.run("planed", "check", "--data", w.b.dir)
 		return err == nil || !strings.Contains(err.Error(), "SQLSTATE")
 	})

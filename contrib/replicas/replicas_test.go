@@ -204,8 +204,9 @@ func TestEachEventIsNotifiedOnce(t *testing.T) {
 		w.order(m, fmt.Sprint("job", jobs), 1)
 		w.await("the notification", func() bool { return count(jobs) > 0 })
 	}
-	// If a replica stops after it has sent an event but before it has saved that fact, the event is sent again. This
-	// can affect the second event of each pair, so the test requires only the first to arrive exactly once.
+	// If a replica stops after it has sent an event but before it has saved that fact, the event is sent again. The
+	// test stops replicas between pairs of events, so the second event of a pair can arrive twice. Only the first
+	// must arrive exactly once.
 	pair := func() { fail(); fail() }
 	pair()
 	w.a.process.Signal(syscall.SIGSTOP) // a started first, so it is the replica that sends notifications

@@ -118,7 +118,7 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 		w.expect(200, w.c.url, m.check())
 		return line
 	}
-	first = install("gate", "7") // the token has leaked
+	first = install("gate", "7") // replace the token at once, as after a leak
 	w.expect(401, w.a.url, old.check())
 	w.agree("gate", first)
 
@@ -152,12 +152,12 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.await("a to get the new intermediate", func() bool { return read(w.a.dir+"/intermediate.key") == key })
 
 	addr, beforeURL := must(port.Reserve()), read(w.a.dir+"/plane.json")
-	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr)).Close) // the owner never reaches b at the new URL
+	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr)).Close) // the new URL leads only to replica a, never to b
 	url := "https://" + strings.Replace(addr, "127.0.0.1", "localhost", 1)
 	w.must("fleet", "rotate", "url", "--to", url, "--key", w.owner.keyFile)
 	plane := read(w.a.dir + "/plane.json")
 
-	w.must("planed", "ca", "renew", "--data", w.c.dir, "--root-key", w.dir+"/root.key") // with the retired root
+	w.must("planed", "ca", "renew", "--data", w.c.dir, "--root-key", w.dir+"/root.key") // renew with the retired root
 	lost := read(w.c.dir + "/intermediate.key")
 	w.c.start()
 	w.b.end(syscall.SIGKILL)

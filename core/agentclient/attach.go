@@ -99,7 +99,7 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 		req.ID = wire.NewSessionID()
 	}
 	f := newFollower(a, a.From)
-	f.input.writer = req.ID // stays the same if another client process takes over
+	f.input.writer = req.ID // use the session ID, so that a client process that takes over is the same writer
 	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)

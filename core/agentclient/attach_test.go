@@ -114,7 +114,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 
 func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	_, c := newAgent(t, func(n int, nc net.Conn, r *http.Request) {
-		if n > 2 { // this refusal proves that no earlier request started the session, or the agent would return it
+		if n > 2 { // a refusal proves that no earlier request started the session: an agent returns a session that exists
 			nc.Write([]byte("HTTP/1.1 409 Conflict\r\nContent-Length: 30\r\n\r\n" + `{"error":{"code":"draining"}}` + "\n"))
 		}
 	})

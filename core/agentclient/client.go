@@ -51,8 +51,8 @@ var errNoAnswer = errors.New("no answer")
 
 // Client is a client for one machine's agent. It is safe for concurrent use.
 type Client struct {
-	// Machine is the name for the commands in hints, quoted for the shell. Set it before the first request, or leave
-	// it empty.
+	// Machine is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
+	// before the first request, or leave it empty.
 	Machine string
 
 	dialer Dialer

@@ -54,7 +54,7 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 	late := time.AfterFunc(prepareSilence, f.silent)
 	resp, err := next()
 	if !late.Stop() {
-		f.silent() // blocks until the timer's own call to silent() has finished
+		f.silent() // wait for the timer's call to finish; silent is a sync.OnceFunc, so it does not run twice
 	}
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {

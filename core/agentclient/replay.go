@@ -84,7 +84,7 @@ func (r *replay) add(out []byte, b byte) []byte {
 // the reportingModes.
 func (r *replay) sequence(s []byte) []byte {
 	if s[1] != '[' {
-		if s[1] == 'Z' || s[1] == '\\' { // the DECID query, or a string terminator (add handles those)
+		if s[1] == 'Z' || s[1] == '\\' { // drop the DECID query and string terminators; add() terminates strings itself
 			return nil
 		}
 		return s

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// These are the only request types that a machine can send to the person's ssh-agent. Other requests could
-// remove keys, or load a library on the person's computer. A key with a destination constraint cannot be
-// used from a machine, because the ssh-agent never gets the request that names a destination.
+// These are the only request types that a machine can send to the person's ssh-agent. Other requests could remove
+// keys, or load a library on the person's computer. The request that names a destination is blocked too, so a machine
+// cannot use a key with a destination constraint.
 const (
 	sshAgentList = 11
 	sshAgentSign = 13

@@ -24,7 +24,7 @@ import (
 
 func init() { time.Local = time.UTC } // the expected output has times in UTC
 
-// fakeAgents is an agent for every machine that has a link. The agent of db-9 is down.
+// fakeAgents simulates the agents of all machines that have a link. The agent of db-9 is down.
 type fakeAgents struct {
 	*fakePlane
 	server *httptest.Server

@@ -73,7 +73,7 @@ func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Cl
 	ctx, cancel := context.WithTimeout(ctx, lookUpWithin)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)
-	if w.More { // the list is incomplete; a dummy word stops the shell from inserting its common prefix
+	if w.More { // the list is incomplete, so add a dummy word to stop the shell from inserting the list's common prefix
 		w.Words = append(w.Words, prefix+"...")
 	}
 	return w.Words, err

@@ -162,7 +162,7 @@ func (k *copier) run(ctx context.Context, sources []copyPlace, dst copyPlace) (*
 	}
 	doc.ElapsedS = time.Since(began).Seconds()
 	switch copied := doc.Files + doc.Directories + doc.Symlinks; {
-	case doc.Failed == 1 && copied == 0: // there was only one file to copy
+	case doc.Failed == 1 && copied == 0: // there was only one file to copy, so report its error instead of a partial copy
 		err := agentclient.Refusal(wire.ErrorDetail{Code: doc.Problems[0].Code, Message: doc.Problems[0].Message})
 		if c.WantsJSON() {
 			return nil, err

@@ -364,7 +364,7 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
 	restore()                                      // leave raw mode first, or the messages below would be misaligned
-	if err != nil || exit.Gone || exit.Code != 0 { // reset terminal modes only on failure; tput and the like set them on purpose
+	if err != nil || exit.Gone || exit.Code != 0 { // only on failure: commands like tput change terminal modes on purpose
 		modes.reset()
 	}
 	if unread(err) {

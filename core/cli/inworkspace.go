@@ -41,8 +41,8 @@ func inWorkspace(ctx context.Context, c *command.Call, a *agentclient.Client, pa
 }
 
 // showPrepare returns a context that makes fleet copy the output of a workspace's prepare script to stderr in
-// interactive use. It tests whether stdout is a terminal, because fleet-host does not know this about its
-// client's stderr.
+// interactive use. To detect interactive use, it tests stdout rather than stderr, because fleet-host knows only
+// whether its client's stdout is a terminal.
 func showPrepare(ctx context.Context, c *command.Call, o *fanout.One) context.Context {
 	if c.String("w") == "" || c.WantsJSON() || !command.IsTerminal(c.Stdout) {
 		return ctx

@@ -35,8 +35,8 @@ var sortKeys = map[string]func(*wire.Machine) float64{
 	"load":        byCapacity(func(c *wire.Capacity) float64 { return -c.Load / float64(max(1, c.CPUs)) }),
 }
 
-// byAge puts the oldest check first. It uses the time of the check, because the pages of a long list have their
-// ages from different moments. A machine that has never checked comes last.
+// byAge puts the oldest check first. It uses the time of the check rather than its age, because each page of a long
+// list computes the ages at a different moment. A machine that has never checked comes last.
 func byAge(m *wire.Machine) float64 {
 	if m.LastCheck == nil {
 		return math.Inf(-1)

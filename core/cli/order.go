@@ -211,11 +211,12 @@ func orderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Cl
 	return m.ID, err
 }
 
-// MachineForOrders asks the plane which machine a word names. A token that has only the scope "order" cannot
-// look up machines. The word must then be an exact name or ID that this computer knows.
+// MachineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
+// machines. With such a token, the argument must be an exact name or ID that this computer knows.
 func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
 	l, addressed, local := p.FindAddressed(word)
-	// If this computer knows the name, the plane must not turn it into the prefix of another one (R37).
+	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
+	// another machine's name (R37).
 	m, err := fanout.AtPlane(ctx, client, word, addressed || local != nil)
 	if err == nil || fault.Of(err).Code != wire.CodeForbidden {
 		return fanout.Machine{ID: m.ID, Name: m.Name}, err
@@ -250,7 +251,7 @@ func orderShow(reach Reach) func(context.Context, *command.Call) error {
 	}
 }
 
-// askForCommand sets the command of a started order, which it gets from the machine over SSH. The timeout is
+// askForCommand fetches the command of a started order from the machine over SSH, and stores it in o. The timeout is
 // short, because the machine may be offline.
 func askForCommand(ctx context.Context, c *command.Call, reach Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

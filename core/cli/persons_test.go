@@ -49,7 +49,7 @@ func (p *fakePlane) persons(mux *http.ServeMux) {
 	})
 }
 
-// A plane of an earlier release does not know this path and answers 404.
+// A plane of an earlier release has no unlock-since endpoint and answers 404.
 func TestOldPlaneCannotUnlockSince(t *testing.T) {
 	p := newFake(t)
 	p.refuse[wire.PathPersons+"/mo/unlock-since"] = http.StatusNotFound

@@ -36,8 +36,8 @@ type fakePlane struct {
 	tokens   []wire.Token
 	refuse   map[string]int // paths that the plane refuses, with the status of the response
 	asked    []string       // the changes that were requested, in order
-	// rotates returns the rotation of the URL that the plane reports; nil: sampleRotation. The
-	// parameter is "" or the action that was requested.
+	// rotates returns the URL rotation that the plane reports. "action" is the requested action, or "" for a GET
+	// request. If rotates is nil, the plane reports sampleRotation.
 	rotates func(action string) wire.MaterialRotation
 }
 

@@ -43,8 +43,8 @@ func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.Materia
 	}
 }
 
-// If fleet signed any version, a compromised plane could ask for the highest possible one. Machines would then refuse
-// every later statement.
+// If fleet signed whatever version the plane asked for, a compromised plane could ask for the highest possible one.
+// Machines would then refuse every later statement.
 func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
 	p := newFake(t)
 	p.rotates = p.idle(1 << 30)
@@ -63,7 +63,8 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	if exit != 9 || !strings.Contains(errOut, "does not know: https://other.example\n") || !strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
 		t.Error(exit, errOut)
 	}
-	// The tests have no fleet-host, so fleet fails when it starts to sign.
+	// signs checks that fleet gets as far as signing. The tests have no fleet-host, so an error that mentions
+	// fleet-host shows that fleet tried to sign.
 	signs := func(args ...string) {
 		t.Helper()
 		if _, errOut, _ := p.run(args...); !strings.Contains(errOut, "fleet-host") {

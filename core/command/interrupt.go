@@ -39,7 +39,7 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 		}
 	})
 	finish := sync.OnceFunc(func() { close(done); wg.Wait() })
-	defer finish() // also after a panic: fleet-host keeps running, so the goroutine would leak
+	defer finish() // fleet-host survives a command's panic, so without this defer the goroutine would leak
 	exit := a.run(ctx, args, std)
 	finish()
 	if own && exit == fault.Interrupted {

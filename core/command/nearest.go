@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// synonyms lists the words that gh, kubectl, docker and systemctl use for the same command or flag. A hint
-// suggests the first word of the line that exists.
+// synonyms lists the words that gh, kubectl, docker and systemctl use for the same command or flag. Each string is
+// one group of synonyms. A hint suggests the first word in the group that names an existing command or flag.
 var synonyms = []string{
 	"ls list get ps", "show describe view inspect", "rm delete remove", "add create new", "overview status", "login auth",
 	"shell ssh", "exec run", "cp copy scp", "forward port-forward", "update upgrade", "drain cordon", "undrain uncordon",

@@ -77,8 +77,8 @@ func (t *Text) Buffered() (b *Text, flush func() error) {
 	return &Text{w: w}, w.Flush
 }
 
-// MaxColumn is the widest cell to which other rows of a table are aligned. Without a limit, one huge cell
-// from a plane or a machine would make every row huge.
+// MaxColumn is the maximum width of a cell that affects the alignment of a table. Without a limit, one huge cell from
+// a plane or a machine would make every row huge.
 const MaxColumn = 512
 
 // Columns prints rows as aligned columns, and escapes control characters in the cells.
@@ -86,7 +86,7 @@ func (t *Text) Columns(rows [][]string) error {
 	w := tabwriter.NewWriter(t.w, 0, 8, 2, ' ', 0)
 	for _, cells := range rows {
 		if slices.ContainsFunc(cells[:max(0, len(cells)-1)], func(c string) bool { return len(c) > MaxColumn }) {
-			cells = []string{strings.Join(cells, "  ")} // a row with one cell is not aligned
+			cells = []string{strings.Join(cells, "  ")} // merge the cells, because tabwriter does not align a single-cell row
 		}
 		for i, c := range cells {
 			if i > 0 {

@@ -209,7 +209,8 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 // ReadSecret is like ReadPrivate, but for a user-supplied path. It also accepts a secret that is mounted into
 // a container: the path can be a symbolic link, and a root-owned file can be group-readable.
 func ReadSecret(path string, max int64) ([]byte, error) {
-	// Refuse a path that another account owns: that account could redirect it to a different secret.
+	// If the path belongs to neither root nor this account, apply the stricter rules of ReadPrivate. The path's owner
+	// could otherwise redirect it to a different secret.
 	if st, err := os.Lstat(path); err == nil && ownerOf(st) != 0 && ownerOf(st) != os.Geteuid() {
 		return ReadPrivate(path, max)
 	}

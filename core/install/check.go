@@ -125,7 +125,8 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 			return id, r.credentialLost()
 		case id.Credential == wire.CredentialRevoked:
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit it again, run: %s", r.installCommand())
-		// An older confirmation may predate this install, so it does not prove that checks work now (R5).
+		// Ignore a confirmation from before "after". It may predate this install, so it does not prove that checks
+		// work now (R5).
 		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
 			return id, nil
 		default:
@@ -133,7 +134,8 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 		}
 		select {
 		case <-ctx.Done():
-			// A service manager may report "running" even though the agent is in a crash loop.
+			// If the agent never answered, report a service failure. The agent may be in a crash loop even though the
+			// service manager reports "running".
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) && !answered && r.manager != nil {
 				return id, fault.New(fault.NotYet, "no_check", "%s", r.agentService().Failure(ctx, "the agent does not answer: "+last.Error()))
 			}

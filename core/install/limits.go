@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/plugins/register"
 )
 
-// A session cannot exceed the hard limits of the agent. A user service gets them from PAM, as a login does. A
-// system service gets the defaults of systemd, so the install raises these in a drop-in of the unit.
+// A session cannot exceed the agent's hard resource limits. A user service gets its limits from PAM, as a login does.
+// A system service gets systemd's defaults instead, so the install raises them in a drop-in file for the unit.
 
 // limitNames maps each line of /proc/PID/limits to its name in systemd.exec(5).
 var limitNames = map[string]string{
@@ -28,8 +28,8 @@ var limitNames = map[string]string{
 // limitsScript prints the limits of the login, the defaults of systemd, and "exists" if the file $1 exists.
 const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLimit'; [ ! -e "$1" ] || echo exists`
 
-// limitsFile returns the path of the drop-in, or "" if the service has none. The name comes before the
-// override.conf of systemctl edit, so that the settings of a person win.
+// limitsFile returns the path of the drop-in, or "" if the service has none. The file name sorts before
+// override.conf, which systemctl edit writes, so that a person's own settings take precedence.
 func limitsFile(rec *wire.ServiceRecord) string {
 	if rec.Scope != place.System || rec.Manager != register.Systemd {
 		return ""

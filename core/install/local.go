@@ -150,7 +150,7 @@ func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Instal
 		if err := r.step(ctx, "service", r.unregister); err != nil {
 			return err
 		}
-		if r.manager != nil { // the plugin has files in the data directory
+		if r.manager != nil { // stop the plugin first, because it has files in the data directory
 			r.closeManager(r.manager)
 			r.manager = nil
 		}

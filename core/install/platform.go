@@ -110,7 +110,8 @@ func (r *run) platform(ctx context.Context) (bool, string, error) {
 		}
 	}
 	if r.scope == "" {
-		// A user service needs a login session, which root usually does not have.
+		// Default to the user scope, except for root: a user service needs a login session, which root usually does
+		// not have.
 		if r.scope = place.User; r.facts.UID == 0 {
 			r.scope = place.System
 		}

@@ -274,7 +274,7 @@ func (t *tester) probes(ctx context.Context, h *ssh.Remote, run ProbeRunner) {
 		for _, f := range list {
 			n++
 			detail := f.Detail
-			if f.Severity != sdk.SeverityWarn { // only a warning, because the install itself would still succeed
+			if f.Severity != sdk.SeverityWarn { // a blocker is shown as a warning too, because the install would succeed
 				detail += "; until this is fixed, the machine accepts no work"
 			}
 			t.add(f.Code, wire.StepWarn, begin, detail, fault.SuggestedBy("the probe "+probe, f.Remedy))

@@ -199,9 +199,10 @@ func (r *run) requireIdle(ctx context.Context) error {
 // settleTime limits how long an update waits for the hosts of ended sessions to exit.
 const settleTime = 10 * time.Second
 
-// settledStatus returns agentd's status. agentd counts a session until its host has saved the exit code, which
-// happens shortly after `fleet exec` returns. If only such sessions are left, settledStatus waits for them.
-// Automatic updates do not wait, because they would delay another command.
+// settledStatus returns agentd's status. agentd counts a session until the session host has saved the exit code,
+// which happens shortly after `fleet exec` returns. If the commands of all counted sessions have already ended,
+// settledStatus waits for the count to reach 0. Automatic updates do not wait, because they would delay another
+// command.
 func (r *run) settledStatus(ctx context.Context) (wire.AgentStatus, error) {
 	a, err := r.Open(ctx, r.conn, r.dirs)
 	if err != nil {

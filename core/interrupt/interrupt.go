@@ -21,9 +21,9 @@ type pollfd struct {
 
 const writable = 4 // POLLOUT
 
-// AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two
-// seconds. It returns false when "done" is closed. Nothing can interrupt a write to such a file, so the
-// caller must exit.
+// AwaitStall returns true when stdout or stderr is a pipe or a socket that has stayed full for two seconds. The
+// caller must then exit, because nothing can interrupt a write to such a file. AwaitStall returns false when "done"
+// is closed.
 func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 	for {
 		stuck := stalled(stdout) || stalled(stderr)

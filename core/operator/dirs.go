@@ -62,7 +62,7 @@ func (d Dirs) State() (string, error) {
 			return dir, err
 		}
 	}
-	// An account in a container often has no home directory that it can write to.
+	// Suggest another directory, because an account in a container often has no writable home directory.
 	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", fmt.Errorf("%w: %w", errNoState, err)).WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 

@@ -59,9 +59,9 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	return h, nil
 }
 
-// ExplainHost adds a hint to the error of a command whose HOST argument is unknown to DNS, if the argument is
-// the name of a linked machine or resembles one. It returns all other errors unchanged. The hint only suggests
-// the machine, because a machine can choose its own name.
+// ExplainHost adds a hint to a DNS error for the HOST argument, if that argument is or resembles the name of a linked
+// machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
+// machine can choose its own name.
 func ExplainHost(c *command.Call, word string, err error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
 		return err
@@ -74,7 +74,7 @@ func ExplainHost(c *command.Call, word string, err error) error {
 	var names []string
 	for _, l := range links {
 		if l.Host == word {
-			return err // the person means this host, and DNS has failed
+			return err // a link has this SSH destination, so it is not a mistyped machine name
 		}
 		names = append(names, l.Name)
 	}

@@ -31,8 +31,8 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 // openPinned is like OpenPlane, but also accepts a plane that this computer does not know yet. It then fetches
 // and stores the plane's root certificate. The default plane does not change.
 //
-// A container often has no home directory that it can write to. With a token, the root certificate then stays
-// in memory.
+// A container often has no home directory that it can write to. In that case, if "token" is true, the root
+// certificate stays in memory.
 func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Plane, error) {
 	var noState error
 	p, err := d.OpenPlane(url)

@@ -45,7 +45,8 @@ func (p *Plane) Submitted(machine, id string) []wire.Exact {
 		return nil
 	}
 	var s Submitted
-	// On some file systems, two IDs that differ only in letter case map to the same file.
+	// Check the stored ID too, because on some file systems two IDs that differ only in letter case map to the same
+	// file.
 	if durable.ReadJSON(p.file(submittedDir, machine+"."+id), &s) != nil || s.ID != id {
 		return nil
 	}

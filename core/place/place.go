@@ -70,7 +70,7 @@ const (
 	LogRequestFile   = "log-request"   // the last log request that agentd answered
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
-	GroupsFile       = "groups"        // the IDs of the account's groups, with which the next agentd notices a lost one
+	GroupsFile       = "groups"        // the account's group IDs, recorded so that the next agentd can detect a removed group
 	RestartingFile   = "restarting"    // in the runtime directory; agentd writes it before exiting for a restart
 	LatchFile        = "latch"
 	DrainFile        = "drain" // while this file exists, the machine starts no new sessions
@@ -133,15 +133,15 @@ func Resolve(f Facts) (Dirs, error) {
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
 func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
-// Fallback returns the directory for the files that a full or read-only data directory cannot take. That is the
-// runtime directory, unless it is inside the data directory. In that case, another account may create the
-// fallback directory first, so callers must check its owner.
+// Fallback returns the directory for files that cannot be written because the data directory is full or read-only.
+// Normally this is the runtime directory. If the runtime directory is inside the data directory, Fallback returns a
+// path in /dev/shm or /tmp instead. Another account may create that path first, so callers must check its owner.
 func (d Dirs) Fallback(goos string) string {
 	switch {
 	case d.Runtime != d.Data+"/run":
 		return d.Runtime
 	case goos == "linux":
-		return "/dev/shm/fleet-agent-" + d.short() // in a container, /tmp is on the same disk as the home
+		return "/dev/shm/fleet-agent-" + d.short() // not /tmp, which in a container shares the home directory's disk
 	}
 	return SharedRuntime + d.short()
 }

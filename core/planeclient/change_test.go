@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// signedPlane returns a client of a fake plane. If a change does not have the right signature, the
-// plane returns an error whose code is refusal.
+// signedPlane returns a client of a fake plane. If a change does not have the right signature, the plane returns an
+// error with the code given in `refusal`.
 func signedPlane(t *testing.T, refusal string) *Client {
 	return client(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -68,7 +68,7 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 	defer cancel()
 	for before := uint64(math.MaxUint64); ; {
 		next, err := c.ordersPage(ctx, f, each)
-		number, _ := strconv.ParseUint(next, 10, 64) // 0 or the maximum if it is malformed
+		number, _ := strconv.ParseUint(next, 10, 64) // a malformed value gives 0 or MaxUint64; both are refused below
 		switch {
 		case err != nil && fault.Of(err).Code == wire.CodeNotFound:
 			return errNoOrders(c.url)

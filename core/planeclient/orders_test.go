@@ -17,7 +17,7 @@ func TestOrderIsSentAgainAfterLostAnswer(t *testing.T) {
 	requests := 0
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		if requests++; requests == 1 {
-			panic(http.ErrAbortHandler) // the plane has stored the order, and the connection ends
+			panic(http.ErrAbortHandler) // simulate a connection that breaks after the plane has stored the order
 		}
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, orderJSON(oneID, "nightly"))

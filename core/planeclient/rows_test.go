@@ -32,8 +32,8 @@ func TestCompressedResponsesAreRefused(t *testing.T) {
 	}
 }
 
-// pages answers every request with audit entries that have the given sequence numbers. After ten
-// requests it sends no more entries, so that even a client that accepts repeated numbers ends.
+// pages answers every request with audit entries that have the given sequence numbers. After ten requests it sends no
+// more entries, so that the test ends even if the client accepts repeated numbers.
 func pages(numbers ...uint64) http.HandlerFunc {
 	requests := 0
 	return func(w http.ResponseWriter, _ *http.Request) {

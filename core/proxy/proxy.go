@@ -83,8 +83,8 @@ func (s Setting) Address() string {
 	return u.Scheme + "://" + u.Host
 }
 
-// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, the proxy is
-// bypassed if the host is a loopback address, or if the proxy's URL is invalid.
+// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, the proxy is bypassed if
+// the target is a loopback address, or if the proxy's URL is invalid.
 func (s Setting) UsedFor(target string) bool {
 	u, err := url.Parse(target)
 	if err != nil {

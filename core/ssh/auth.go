@@ -161,8 +161,8 @@ func (a *auth) agentConn() (_ net.Conn, err error) {
 	return a.conn, err
 }
 
-// AgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". AgentKeys then extends the
-// connection's deadline by signFor, to leave time for signing.
+// AgentKeys lists an ssh-agent's keys. "client" must use the connection "conn". Afterwards, AgentKeys sets the
+// connection's deadline to signFor from now, to leave time for signing.
 func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.Signer, error) {
 	deadline := time.Now().Add(agentTimeout)
 	conn.SetDeadline(deadline)

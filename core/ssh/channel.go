@@ -64,7 +64,8 @@ func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal,
 	if !errors.As(err, &refused) {
 		return "", err
 	}
-	// On Linux, the kernel lists the path of every bound socket.
+	// On Linux, the script also detects a stale socket file, because /proc/net/unix lists the path of every bound
+	// socket.
 	r, err := c.run(ctx, Script{Args: []string{path}, Body: `
 uname -s
 if [ ! -S "$1" ]; then echo missing

@@ -107,7 +107,7 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 			p.Notef("%v, trying again", err)
 		}
 	})
-	if err != nil && errors.Is(ctx.Err(), context.Canceled) { // a key that was not read in time looks like a refused login
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) { // canceling the wait for a key would look like a refused login
 		return nil, ctx.Err()
 	}
 	return c, err

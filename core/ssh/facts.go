@@ -150,7 +150,7 @@ func collectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) 
 	if err != nil {
 		return nil, err
 	}
-	if r.Exit != 0 { // the facts are incomplete, so a tool could be reported as missing
+	if r.Exit != 0 { // do not use partial output: an installed tool could be reported as missing
 		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: %w", r.Err())
 	}
 	return parseFacts(string(r.Stdout), before, time.Now())

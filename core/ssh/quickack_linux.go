@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// quickAck makes a connection acknowledge received data immediately. Without a terminal, sshd
-// leaves Nagle's algorithm on, so it sends a second small write only after the first one is
-// acknowledged. Linux can delay that acknowledgement by 40 ms. The kernel resets the option
-// (tcp(7), TCP_QUICKACK), so it is set again before every read. Setting it after the read would delay
-// the caller, because the kernel then sends any pending acknowledgement.
+// quickAck makes a connection acknowledge received data immediately. Without a terminal, sshd leaves Nagle's
+// algorithm on, so it sends a second small write only after the first one is acknowledged. Linux can delay that
+// acknowledgement by 40 ms. The option TCP_QUICKACK prevents the delay, but the kernel resets it (tcp(7)), so it is
+// set again before every read. Setting the option makes the kernel send any pending acknowledgement, so doing that
+// after the read would delay the caller.
 func quickAck(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {

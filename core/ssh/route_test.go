@@ -243,7 +243,7 @@ func TestOtherKeyTypeOnJumpHostIsAccepted(t *testing.T) { // R2
 	first := sshServer(t, "HostKey "+file)
 	for _, pinned := range []ssh.PublicKey{ecdsa, key(t, first)} {
 		w := newWorld(t, first, first)
-		w.route.Chain.Target.User = "another" // avoids a jump loop
+		w.route.Chain.Target.User = "another" // the same server is jump host and target; another user avoids a loop
 		if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], pinned, hostkey.ByPrompt); err != nil {
 			t.Fatal(err)
 		}

@@ -120,7 +120,7 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 	stop := context.AfterFunc(ctx, sh.close)
 	r, err := sh.exec(s, limit)
 	if kept && errors.Is(err, errNotStarted) && stop() {
-		// The reused shell exited while it was idle, so this script did not start.
+		// The reused shell exited while it was idle, so this script did not start. Run the script in a new shell.
 		sh.close()
 		if sh, err = c.openShell(ctx); err != nil {
 			return nil, err
@@ -131,7 +131,7 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 	if !stop() || err != nil {
 		sh.close()
 		if err == nil {
-			return r, nil // the script ended before the context was canceled
+			return r, nil // ctx was canceled, but the script had already finished, so its result is valid
 		}
 		return nil, c.lost(ctx, err, sh)
 	}

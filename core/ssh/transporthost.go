@@ -224,7 +224,7 @@ func (h *transportHost) Output(_ context.Context, data []byte) {
 	if h.route.Output != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		_, _ = h.route.Output.Write(data) // a failure only loses a message
+		_, _ = h.route.Output.Write(data) // ignore the error: only a message is lost
 	}
 }
 

@@ -116,7 +116,8 @@ func (r *Reader) Next() (Type, []byte, error) {
 	return Type(r.head[0]), p, nil
 }
 
-// swap replaces the Reader's buffer, so that the payload of the last frame stays valid.
+// swap gives the Reader a new buffer. The payload of the last frame is in the old buffer, so it stays valid after the
+// next call of Next.
 func (r *Reader) swap(buf []byte) { r.buf = buf }
 
 // begin appends the type of a frame and leaves room for its length.

@@ -86,7 +86,8 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 	return nil, nil, errChanged
 }
 
-// readAll reads a file of the given size. pread(2) fails on a FIFO, so readAll never blocks.
+// readAll reads a file of the given size. It never blocks, even if fd is a FIFO, because it uses pread(2), which
+// fails on a FIFO.
 func readAll(fd int, buf []byte, size int64) (n int, err error) {
 	for n < len(buf) {
 		var more int

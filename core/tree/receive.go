@@ -234,7 +234,7 @@ func (r *Receiver) finish() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.began {
-		return nil // the sender has reported why it sent nothing
+		return nil // no entry has arrived, and the sender has already reported why
 	}
 	stop := context.AfterFunc(r.ctx, func() {
 		r.mu.Lock()

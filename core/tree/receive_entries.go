@@ -137,7 +137,7 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 		}
 		return fd, false, nil
 	}
-	if r.o.Again { // an earlier attempt may have created it
+	if r.o.Again { // if the mode matches, assume that an earlier attempt created the directory
 		st, err := statFile(fd)
 		if perm := permOf(st) & 0o777; err == nil && (perm == mode || perm == mode|0o700) {
 			return fd, false, permitDir(fd, mode|0o700)

@@ -405,7 +405,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	}
 	there := f.there
 	r.mu.Unlock()
-	if t == Hole { // an earlier attempt may have written other data there, so write zeros
+	if t == Hole { // an earlier attempt may have left data in these blocks, so overwrite it with zeros
 		block := make([]byte, BlockSize)
 		for i := first; i < min(first+count, there); i++ {
 			b := block[:f.length(i)]

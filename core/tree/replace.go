@@ -89,7 +89,7 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 	if err = writeAll(fd, f.content); err == nil {
 		err = d.permit(fd, f.mode)
 	}
-	if closed := unix.Close(fd); err == nil && closed != unix.EINTR { // the descriptor is closed even after EINTR
+	if closed := unix.Close(fd); err == nil && closed != unix.EINTR { // ignore EINTR: the descriptor is closed anyway
 		err = closed
 	}
 	if err == nil {

@@ -127,7 +127,7 @@ func (s *Sender) Run() (Result, error) {
 	}
 	walk.Wait()
 	s.main.put(func(b []byte) []byte { return appendRaw(b, Over, nil) })
-	<-s.ctx.Done() // the receiver's result has arrived, or the copy has failed
+	<-s.ctx.Done() // wait until the receiver's result arrives or the copy fails
 	s.mu.Lock()
 	lanes, result := s.lanes, s.result
 	s.mu.Unlock()

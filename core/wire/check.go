@@ -132,7 +132,7 @@ type CheckBody struct {
 	ServiceManager string          `json:"service_manager,omitempty"` // a plugin's name, such as systemd
 	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check is sent to (the plane's main or mutual TLS address)
 	Lifecycle      Lifecycle       `json:"lifecycle"`
-	Readiness      *CheckReadiness `json:"readiness"` // null before the first probe run, so the plane keeps its stored blockers (R15)
+	Readiness      *CheckReadiness `json:"readiness"` // before the first probe run: null, or only agentd's own blockers (R15)
 	// The "own" field is set only before the first probe run, when Readiness is incomplete. It lists the code
 	// of every blocker that agentd itself has raised since it started, such as "draining". Readiness holds
 	// those that still apply, or is null if none do. The plane updates only the blockers with these codes, and

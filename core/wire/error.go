@@ -28,7 +28,7 @@ type ErrorDetail struct {
 	Code    string   `json:"code"`
 	Message string   `json:"message,omitempty"`
 	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
-	Machine string   `json:"machine,omitempty"` // the ID of the deleted machine; set only for CodeRevoked
+	Machine string   `json:"machine,omitempty"` // the ID of the credential's machine; set only for CodeRevoked and CodeBehind
 	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
 	// The "want" field names the version to fetch instead when a machine requests a material version that is
 	// unavailable. It is set only for CodeNotFound.

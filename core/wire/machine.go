@@ -158,7 +158,8 @@ type MachineFilter struct {
 	Lifecycle    string // a value of MachineLifecycle.State
 	Blocker      string // the code of a blocker; selects the machines that have this blocker
 	AgentVersion string // a version of agentd; selects the machines that run it
-	// Older planes reject "limit" and the following parameters. The client then filters the list itself.
+	// Older planes reject the parameters for the fields below, and also "limit". The client then filters the list
+	// itself.
 	Owner     string // a person's name
 	Readiness string // a value of MachineReadiness.State
 	Accepting *bool  // the value of Machine.Accepting

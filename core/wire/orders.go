@@ -58,7 +58,7 @@ const (
 	OrderWorkspaceMissing = CodeWorkspaceMissing
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have
 	OrderNotForMachine    = "wrong_machine"    // the order was signed for another machine or another installation
-	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; also used for cancelled orders
+	OrderReplaced         = "replaced"         // a later order has the same Order.Replaces; the plane also cancels with this code
 	OrderSignedAhead      = "signed_ahead"     // Order.SignedAt is more than MaxOrderAhead in the future
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
@@ -153,11 +153,12 @@ type OrderFilter struct {
 
 // OrderClaim is a machine's request for the next order to run.
 type OrderClaim struct {
-	// The "have" field lists the orders that the machine has claimed. An order stays in the list until the
-	// plane acknowledges its final state. If a claimed order is not listed, the plane assumes that the
-	// OrderOffer was lost and sends the order again, even after expiry. If the order may no longer run, for
-	// example because its submitter was locked, the plane cancels it instead. If this list arrives late, the
-	// plane may therefore mark a running order as cancelled. The machine's next report corrects that.
+	// The "have" field lists the orders that the machine has claimed. An order stays in the list until the plane
+	// acknowledges its final state. If a claimed order is not listed, the plane assumes that the OrderOffer was lost
+	// and sends the order again, even if it has expired. If the order is no longer allowed to run, for example
+	// because its submitter was locked, the plane cancels it instead. A request that arrives late has an outdated
+	// list, so the plane can mark an order as cancelled although it is running. The machine's next report corrects
+	// that.
 	Have []string `json:"have,omitempty"`
 	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
 	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)

@@ -14,7 +14,8 @@ type exactRequest struct {
 	EnvB64  map[string][]byte `json:"env_b64,omitempty"`  // the variables that are too long or not UTF-8; env has all others
 }
 
-// maxPlainWords is the length, in bytes, above which values are sent in base64.
+// maxPlainWords is the length, in bytes, above which base64 is used. It applies to all arguments together, and to the
+// value of each variable separately.
 const maxPlainWords = 32 << 10
 
 type plainRequest SessionRequest

@@ -12,8 +12,8 @@ func statement() Statement {
 		SignedAt: HashedTime{Time: time.Unix(1, 0).UTC()}}
 }
 
-// A signed text has only one meaning, so a statement has a single form and no unknown
-// fields (R37).
+// A signed text must have only one meaning, so a statement is accepted in a single form and without unknown fields
+// (R37).
 func TestParseStatementRefusesOtherForms(t *testing.T) {
 	good := statement()
 	text, err := json.Marshal(good)

@@ -32,7 +32,8 @@ func (t Time) MarshalJSON() ([]byte, error) {
 }
 
 func (t Time) appendJSON(b []byte) []byte {
-	// This is equivalent to timeLayout, but much faster, because package time has a fast path for RFC3339.
+	// This function writes the same text as formatting with timeLayout. It is much faster, because package time has a
+	// fast path for RFC3339.
 	b = t.UTC().AppendFormat(append(b, '"'), time.RFC3339)
 	ms := t.Nanosecond() / 1e6
 	return append(b[:len(b)-len("Z")], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z', '"')

@@ -71,7 +71,7 @@ func (r WorkspaceRepo) Check() error {
 	clean := func(s string) bool {
 		return !strings.HasPrefix(s, "-") && strings.IndexFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f }) < 0
 	}
-	scheme, rest, _ := strings.Cut(r.URL, "://") // url.Parse refuses some URLs that git accepts
+	scheme, rest, _ := strings.Cut(r.URL, "://") // split by hand, because url.Parse refuses some URLs that git accepts
 	host, _, _ := strings.Cut(rest, "/")
 	if at := strings.LastIndexByte(host, '@'); at >= 0 && (strings.Contains(host[:at], ":") || strings.Contains(strings.ToLower(scheme), "http")) {
 		return fmt.Errorf("the URL of %s %w", rest[at+1:], ErrRepoSecret)

@@ -138,7 +138,7 @@ type call struct {
 	with     secret.Digest // digest of the session or token
 	gate     gate.Use      // the presented gate token
 	leave    func()        // releases the request's concurrency slots; nil if it holds none
-	told     bool          // the caller is a known machine, so Store.CallerUsed is not needed
+	told     bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
 	old      bool          // the request was sent to a plane URL that is being retired
 	machine  bool          // the request was assigned to machineLane
 

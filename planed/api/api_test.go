@@ -243,8 +243,8 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 		if rt.Method == http.MethodGet || rt.Path == wire.PathResolve || rt.Who.own() || rt.Who == Person || rt.Who == Owner {
 			continue
 		}
-		// The routes that are excepted here create nothing that gives access. A machine runs an
-		// order only if a signer signed it.
+		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs
+		// an order only if one of its signers has signed it.
 		if rt.Path != wire.PathMachines+"/{id}/requests" && rt.Path != wire.PathRotations+"/{kind}" && !strings.HasPrefix(rt.Path, wire.PathOrders) {
 			t.Errorf("%s %s changes something and is open to tokens", rt.Method, rt.Path)
 		}
@@ -450,7 +450,8 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 		var x, y any
 		must(t, json.Unmarshal(rec.Body.Bytes(), &x))
 		must(t, json.Unmarshal(want, &y))
-		// The encoder writes the time without trailing zeros, so do not compare the times.
+		// The encoder omits trailing zeros from the time and the plane does not, so compare plane_time as a time, not
+		// as text.
 		delete(x.(map[string]any), "plane_time")
 		delete(y.(map[string]any), "plane_time")
 		if !reflect.DeepEqual(x, y) || !a.PlaneTime.Equal(w.clock.Now()) {

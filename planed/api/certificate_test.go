@@ -58,10 +58,9 @@ func aRequest(t testing.TB) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }
 
-// An old agent does not support mutual TLS. When a person requests that the machine
-// moves to mutual TLS, the agent only rotates its secret, and the request stays
-// open. If a person withdraws the request, a key that was certified for the move
-// can no longer be used.
+// If a person asks a machine to move to mutual TLS, an old agent that does not support it only rotates its secret.
+// The request must then stay open. If a person withdraws the request, a key that was certified for the move can no
+// longer be used.
 func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	ask := func(kind string) wire.Machine {

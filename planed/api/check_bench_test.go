@@ -52,8 +52,8 @@ func BenchmarkPlainCheck(b *testing.B) {
 	})
 }
 
-// BenchmarkAuthenticate measures how long it takes to authenticate a check: two
-// digests for the gate token, and all digests of a row for the credential.
+// BenchmarkAuthenticate measures how long it takes to authenticate a check. The gate token is compared with two
+// digests, and the credential with all digests in the machine's row.
 func BenchmarkAuthenticate(b *testing.B) {
 	_, g, old, _ := twoTokens(b)
 	a := &API{Config: Config{Gate: g}}
@@ -79,7 +79,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 	by, now := machine.By{Actor: "person:dana", Person: "dana"}, time.Now()
 	var wg sync.WaitGroup
-	for first := range 256 { // the store commits parallel changes together
+	for first := range 256 { // submit in parallel, so that the store commits many changes together
 		wg.Go(func() {
 			for i := first; i < n; i += 256 {
 				to := id

@@ -50,7 +50,7 @@ func (a *API) usedBy(c *call, id string, s identity.Standing) {
 	if !c.gate.Retiring && !c.old || s == identity.Unknown || s == identity.Revoked {
 		return
 	}
-	c.told = true // use of a retiring URL is recorded later, when a check reports that URL
+	c.told = true // only the gate token is recorded here; use of a retiring URL is recorded when a check reports that URL
 	if c.gate.Retiring {
 		a.Store.MachineUsed(wire.MaterialGate, id, a.Now())
 	}
@@ -101,7 +101,7 @@ func (a *API) material(c *call) error {
 		return gone
 	}
 	m := a.handedOut(c.r.PathValue("kind"))
-	if m.Version != version { // another replica may have announced this version
+	if m.Version != version { // reload, because another replica may already have announced the requested version
 		if err := a.refresh(c); err != nil {
 			return err
 		}

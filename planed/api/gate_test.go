@@ -182,8 +182,8 @@ func (w *world) status() wire.MaterialRotation {
 	return doc
 }
 
-// A machine that still uses the old token and an unknown caller prevent narrowing
-// until both are excluded with --leave. After that, the old token is refused.
+// A machine and an unknown caller still use the old token. The rotation must not reach the step "narrow" until both
+// are excluded with --leave. After that, the old token is refused.
 func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	w, e, old := gatedWorld(t)
 	mine := w.mine

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// The outage lasts longer than a machine can be silent and still count as present. A machine that was present before
-// the outage must still be present after the restart.
+// The outage is longer than the silence after which a machine counts as absent. A machine that was present before the
+// outage must still be present after the restart.
 func TestOutageKeepsPresence(t *testing.T) { // R9, R19
 	policy := machine.Policy{Interval: 30 * time.Second}
 	w := newWorld(t, policy)

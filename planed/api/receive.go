@@ -134,15 +134,15 @@ func (a *API) whole(page http.Handler) http.Handler {
 				writeError(w, status, detail)
 				return
 			}
-			r = r.WithContext(r.Context()) // a copy, because net/http still needs the original body
+			r = r.WithContext(r.Context()) // copy the request, because net/http still needs the original r.Body
 			r.Body = io.NopCloser(bytes.NewReader(c.body))
 		}
 		page.ServeHTTP(w, r)
 	})
 }
 
-// abandonFor is the maximum time for which net/http reads and discards the rest of a body after the answer. If
-// the connection were closed while the client is still sending, the client could lose the answer.
+// abandonFor is the maximum time for which net/http reads and discards the rest of a body after the answer. The
+// connection is not closed at once, because a client that is still sending could then lose the answer.
 const abandonFor = 5 * time.Second
 
 // abandonBody must be called before answering a request whose body has not been fully read. Otherwise, net/http

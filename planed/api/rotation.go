@@ -97,7 +97,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		return nil, err
 	}
 	skipped := int64(0)
-	if signing != nil { // a machine may have reported a higher version since the statement was signed
+	if signing != nil { // skip the versions that machines report, capped so that a later report cannot invalidate the statement
 		high, err := a.reported(c.ctx(), kind)
 		if err != nil {
 			return nil, err

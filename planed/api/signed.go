@@ -96,7 +96,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, bad("%s", err)
 	}
 	if req.Action == wire.RotationStart {
-		// A request for a rotation that is already running sets no new value, so skip the validation.
+		// Call a.fits only for a new rotation. If one is already running, this request sets no new value.
 		s, err := a.Store.RotationState(c.ctx(), kind)
 		if err != nil {
 			return nil, err
@@ -119,7 +119,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, err
 	case a.Now().Before(k.VouchesAt):
 		return nil, &vouch.YoungError{Key: key, From: k.VouchesAt}
-	case person == c.who.Person: // only owners can steer a rotation
+	case person == c.who.Person: // the key is the caller's, and steer has already checked that the caller is an owner
 		return &signing, nil
 	}
 	// The key must belong to an owner. Otherwise, a member who has stolen the session of an
@@ -167,7 +167,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)
 		if doc.FromValue == "" && s.Running() {
-			doc.FromValue = doc.Value // the old value was never signed, but stays in use until the rotation ends
+			doc.FromValue = doc.Value // the old value has no signed statement, but during the rotation it is still the one in use
 		}
 	}
 }

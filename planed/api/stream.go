@@ -64,7 +64,7 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 		}
 		// The HTTP status may already have been sent. The plane can then report the error only by ending the
 		// answer early.
-		if c.ctx().Err() == nil { // a client may stop reading, as in fleet ls | head
+		if c.ctx().Err() == nil { // do not warn if the client has stopped reading, as in fleet ls | head
 			a.Log.Warn("cannot send a complete list", "error", redact.Addresses(err.Error()))
 		}
 		panic(http.ErrAbortHandler) // so that the client notices that the list is incomplete

@@ -88,8 +88,8 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 	return by, nil
 }
 
-// unvouched turns an error from package vouch into a response. The hint suggests a new login, because released
-// versions of fleet cannot sign changes.
+// unvouched turns an error from package vouch into a response. Released versions of fleet cannot sign changes, so the
+// hint suggests a new login: the signature of a recent login is accepted instead.
 func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
 	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + a.url()}
 	young := (*vouch.YoungError)(nil)

@@ -57,7 +57,7 @@ func ReadCopy(r io.Reader, want func(wire.AuditEntry) bool) (c Copied, err error
 			return errEnough
 		}
 		if c.First == 0 {
-			if c.First = e.Seq; e.Seq > 1 { // the older entries had already been removed from the log
+			if c.First = e.Seq; e.Seq > 1 { // the log was pruned before it was copied, so start the chain at this entry's Prev
 				head = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			}
 		}

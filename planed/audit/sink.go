@@ -123,7 +123,8 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 	for {
 		entries, more, err := src.After(ctx, next)
 		for _, e := range entries {
-			// A failover to a lagging standby database can lose entries while the plane is running.
+			// Check that e continues the hash chain in the file, because a failover to a lagging standby database can
+			// lose entries while the plane is running.
 			if hash != "" && e.Prev != hash && s.file {
 				err = fmt.Errorf("entry %d of the audit log does not follow entry %d of the copy: the store has lost entries; move the copy away and restart planed", e.Seq, next)
 				break

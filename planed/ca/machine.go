@@ -126,7 +126,7 @@ func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, e
 	if !ok || !wire.IsMachineID(id) || u.String() != MachineURI(s.TrustDomain, id).String() {
 		return "", errNoMachine
 	}
-	// The certificate was valid at the handshake, but that may have been hours ago.
+	// Check the validity period again, because the TLS handshake may have been hours ago.
 	if now.After(c.NotAfter) || now.Before(c.NotBefore) {
 		return "", errors.New("the certificate has expired or is not valid yet")
 	}
@@ -192,9 +192,9 @@ func (s *Server) Bundle() ([]byte, error) {
 			[]string{base64.StdEncoding.EncodeToString(c.Raw)}})
 		doc.Sequence = max(doc.Sequence, c.NotBefore.Unix())
 	}
-	// The sequence number must grow when a root is added and when a root is
-	// removed. Its upper bits are the latest NotBefore, which grows with a new
-	// root. Its lowest three bits grow when there are fewer keys.
+	// The sequence number must grow both when a root is added and when one is removed. Its upper bits hold the latest
+	// NotBefore of all roots, which grows when a new root is added. Its lowest three bits hold 7 minus the number of
+	// roots, which grows when a root is removed.
 	doc.Sequence = doc.Sequence*8 + max(0, 7-int64(len(doc.Keys)))
 	return json.Marshal(doc)
 }

@@ -26,7 +26,7 @@ func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
 	whole, err := os.ReadFile(db)
 	err = errors.Join(err, os.WriteFile(short, whole[:3*os.Getpagesize()], 0o600))
 	for at := 0; at < len(whole); at += os.Getpagesize() {
-		if whole[at+8] == 0x10 { // a list of free pages
+		if whole[at+8] == 0x10 { // this bbolt page holds a list of free pages, so damage its type
 			whole[at+8] = 0
 		}
 	}

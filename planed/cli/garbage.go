@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// gcPercent returns the GOGC value for a live heap of the given size. A large heap consists mostly of machine
-// records, which contain no pointers, so frequent garbage collection is cheap.
+// gcPercent returns the GOGC value for a live heap of the given size. A large heap gets a low value, which makes
+// garbage collection more frequent. That is cheap, because a large heap consists mostly of machine records, which
+// contain no pointers.
 func gcPercent(live uint64) int {
-	const garbage = 160 << 20 // in bytes
+	const garbage = 160 << 20 // how many bytes of garbage should accumulate between two collections
 	return int(min(80, max(25, 100*garbage/max(1, live))))
 }
 

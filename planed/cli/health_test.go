@@ -54,7 +54,8 @@ func TestOnlyMetricsListenerServesProfiles(t *testing.T) {
 	}
 }
 
-// strace delays a write of the store for longer than a request would wait.
+// While the plane starts, strace delays a write to the store for longer than a request would wait. The plane must
+// still start, and must ask systemd for more time.
 func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 	if testing.Short() || exec.Command("strace", "true").Run() != nil {
 		t.Skip("this long test needs strace")
@@ -77,7 +78,7 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 			extensions += strings.Count(string(b[:n]), "EXTEND_TIMEOUT_USEC=")
 		}
 	})
-	planed(t, "gate", "new", gate) // the start records a new gate token in the store
+	planed(t, "gate", "new", gate) // a new gate token makes the plane write to its store while it starts
 	p := initPlane(t, filepath.Join(dir, "data"), "--gate-token-file", gate)
 	p.program = filepath.Join(dir, "slow")
 	script := "#!/bin/sh\nNOTIFY_SOCKET=" + socket + " exec strace -D -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=11s:when=1 " + binary() + ` "$@"`

@@ -58,7 +58,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		b.mustCheck(running)
 	}
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
-	t.Setenv("PGDATABASE", db.Name) // the running plane does not have this variable
+	t.Setenv("PGDATABASE", db.Name) // the running plane lacks this variable, so it cannot use a DSN without a database name
 	wantExit(t, fault.Refused, "running planed cannot use", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 

@@ -34,8 +34,8 @@ import (
 	"fleet.example/fleet/planed/ca"
 )
 
-// The plane accepts a certificate only if its own root vouches for it, clientAuth
-// is its only purpose, it has not expired, and the machine record contains its key.
+// The plane accepts a certificate only if it chains to the plane's root, allows only clientAuth, has not expired, and
+// has a key that is in the machine record.
 func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()

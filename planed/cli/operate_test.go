@@ -39,8 +39,8 @@ func killRounds(t *testing.T) int {
 	return n
 }
 
-// killed is a machine that checks while the plane is killed. Its fields are what
-// the disk of the machine holds.
+// killed simulates a machine that keeps sending checks while the test kills the plane. Its fields hold what a real
+// machine would store on disk.
 type killed struct {
 	*box
 	current, next secret.Text

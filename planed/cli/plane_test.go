@@ -140,8 +140,8 @@ func (p *plane) start() {
 	})
 }
 
-// until waits until f returns true, which depends on another process. The time
-// limit is only reached if the test fails.
+// until polls f until it returns true. Use it to wait for another process. Only a failing test reaches the time
+// limit.
 func (p *plane) until(what string, f func() bool) {
 	p.t.Helper()
 	if !programs.Await(2*time.Minute, f) {

@@ -217,8 +217,9 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	}
 }
 
-// The restore locks a removed person who still owns machines in the backup. Later changes of a person with the
-// same name must not undo this.
+// A person was removed after the backup was made. The person still owns machines in the backup, so the restore locks
+// the person. The audit log also has changes to a new person with the same name. Replaying them must not undo the
+// lock.
 func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	p := newPlane(t)
 	owner := p.owner()

@@ -82,9 +82,8 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 	}
 }
 
-// If audit entries are removed or replaced in the store, but the audit sink still
-// has them, the plane refuses to start. planed check finds a missing entry without
-// the sink.
+// If audit entries are removed or replaced in the store, but the audit sink still has them, the plane refuses to
+// start. planed check does not need the sink to find a missing entry.
 func TestShortenedAuditLogIsDetected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--audit-sink", file)
@@ -199,7 +198,8 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 	}()
 	t.Cleanup(func() { l.Close(); <-done })
 
-	// log/syslog tries /dev/log, /var/run/syslog and /var/run/log, in this order.
+	// log/syslog tries /dev/log, /var/run/syslog and /var/run/log, in this order. The wrapper therefore mounts dir
+	// over /run, and also mounts the test's socket over /dev/log if the host has one.
 	wrap := filepath.Join(dir, "planed")
 	script := "#!/bin/sh\nexec unshare -m sh -c 'mount --bind " + dir + " /run && { [ ! -S /dev/log ] || mount --bind " + dir + "/syslog /dev/log; } && exec \"$@\"' sh " + binary() + ` "$@"` + "\n"
 	if err := os.WriteFile(wrap, []byte(script), 0o700); err != nil {

@@ -222,7 +222,8 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	if r := state(); r.Version != 2 || r.Value != to || len(r.Planes) != 2 {
 		t.Fatalf("%+v", r)
 	}
-	// A machine that slept is refused, but can fetch the new URL.
+	// A machine that slept through the rotation is refused at the old URL, but can still fetch the new URL from
+	// there.
 	if status, _ := check(old, 0); status != http.StatusUnauthorized {
 		t.Fatal(status)
 	}

@@ -10,14 +10,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Lock prevents a second `planed serve` from using the directory. The lock on plane.db does the same, but a
-// replica does not open that file.
+// Lock prevents a second `planed serve` from using the directory. The lock on plane.db is not enough for that,
+// because a replica on PostgreSQL does not open that file.
 func Lock(dir string) (unlock func() error, err error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	// Other errors mean that the file system cannot lock a directory.
+	// EWOULDBLOCK means that another process holds the lock. Ignore other errors: they mean that the file system
+	// cannot lock a directory.
 	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica a data directory of its own")

@@ -60,7 +60,7 @@ func give(path string, uid, gid int) error {
 		return err
 	}
 	defer f.Close()
-	if st, err := f.Stat(); err != nil || !ofRoot(st) { // the file was replaced
+	if st, err := f.Stat(); err != nil || !ofRoot(st) { // check again: the file may have been replaced since rootFiles saw it
 		return err
 	}
 	return f.Chown(uid, gid)

@@ -39,9 +39,9 @@ type Renewal struct {
 	keyFile     []byte
 }
 
-// NewIntermediate creates an intermediate certificate in memory, signed by the root. If uri is empty, it
-// generates a key. Otherwise uri names a key in a hardware token, which is created if it is missing and
-// "create" is true.
+// NewIntermediate creates an intermediate certificate in memory, signed by the root. If uri is empty, it generates a
+// key. Otherwise uri names a key in a hardware token. If that key is missing and "create" is true, the key is created
+// in the token.
 func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto.Signer, uri string, create bool, now time.Time) (*Renewal, error) {
 	pub, ok := rootKey.Public().(*ecdsa.PublicKey)
 	if !ok || !pub.Equal(root.PublicKey) {

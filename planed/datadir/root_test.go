@@ -105,8 +105,8 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		}
 	}
 
-	// Install the root, and interrupt this after plane.json is written and after
-	// each rename.
+	// Perform the steps of UseNextRoot by hand, and simulate a crash after plane.json is written and after each
+	// rename.
 	done := copyDir(t, dir)
 	at := func(dir, name string) string { return filepath.Join(dir, name) }
 	steps := []func(){

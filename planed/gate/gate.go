@@ -350,8 +350,7 @@ func (g *Gate) Erase(keep int64) error {
 	return nil
 }
 
-// Only reports whether the files contain exactly one copy of this version, and
-// nothing else.
+// Only reports whether the files contain exactly one token, and that token has the given version.
 func (g *Gate) Only(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

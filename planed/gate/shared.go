@@ -104,8 +104,9 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	}
 	use, held := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
-	// If this replica failed to update its token files, they can differ from the rotation state without anybody
-	// having edited them. In that case, treat them as edited only if they contain nothing but the newest token.
+	// If this replica failed to update its token files (held.untidy), they can differ from the tokens in memory even
+	// though nobody edited them. In that case, treat them as edited only if they contain nothing but the newest
+	// token.
 	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
 	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
 	switch current, ok := arrange(s, pool); {

@@ -11,7 +11,7 @@ import (
 // machine simulates agentd (R20, R21). It has the secrets on the machine's disk,
 // and order returns them in the order in which agentd tries them.
 type machine struct {
-	previous, current, next secret.Text // next is fsynced, but was not accepted yet
+	previous, current, next secret.Text // next is on the disk, but the machine has not yet seen the row accept it
 }
 
 func (m *machine) order() []secret.Text {
@@ -76,7 +76,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				}
 				st := present(m.current, true)
 				if st != Current {
-					return // the row has changed; getIn() finds the accepted secret
+					return // m.current is not the row's current secret; getIn finds the one that is accepted
 				}
 				gen, d := row.Generation+1, m.next.Digest()
 				if rapid.Bool().Draw(t, "request lost") {

@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// The test runs random sequences of moves between the kinds, new keys, lost
-// requests and answers, and changed requests. The machine keeps what agentd keeps
-// on its disk. A thief has all bearer secrets, but no key.
+// The test runs random sequences of moves between the credential kinds, new keys, lost requests and answers, and
+// changes of the requested kind. The simulated machine keeps the same secrets and keys as agentd keeps on its disk. A
+// thief has all bearer secrets, but no key.
 func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 	rapid.Check(t, func(t *rapid.T) {
 		first := secret.New("fm_").Digest()

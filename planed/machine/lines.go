@@ -25,8 +25,8 @@ type Lines struct {
 	turns         uint8
 }
 
-// turnsOfTwo is how many times checks must alternate between two lines before Lines reports a clone.
-// A single machine can cause two alternations, if a check sent before a restart arrives after it.
+// turnsOfTwo is how many times checks must switch between two lines before Lines reports a clone. It is 3 because a
+// single machine can cause two switches, if a check that was sent before a restart arrives after the restart.
 const turnsOfTwo = 3
 
 // line describes the latest check of one agentd run. The zero value means that no check has arrived.

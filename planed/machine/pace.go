@@ -17,8 +17,9 @@ type Pace struct {
 	Spared Cutoff
 }
 
-// Cutoff describes a presence adjustment that depends on whether a machine last checked before Cutoff.Check
-// (see Pace.Lapsed and Pace.Spared). The zero value has no effect.
+// Cutoff describes an adjustment of presence that was made at the time At. Whether it applies to a machine depends on
+// whether the machine's last check was before the time Check (see Pace.Lapsed and Pace.Spared). The zero value has no
+// effect.
 type Cutoff struct {
 	Check time.Time `json:"check"`
 	At    time.Time `json:"at"`

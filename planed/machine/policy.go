@@ -81,7 +81,7 @@ func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
 		// The machine was present when the plane went down, or the time of the outage is unknown.
 		return e.Opened
 	case future:
-		return e.Opened.Add(-p.Silence()) // the machine was already silent when the clock was set back
+		return e.Opened.Add(-p.Silence()) // the machine was already absent when the clock was set back
 	}
 	return last
 }

@@ -116,8 +116,9 @@ type Uses struct {
 	Last  time.Time // zero if the version has not been used
 }
 
-// Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the
-// embedded wire types unchanged. To add a field, you therefore only need to edit core/wire and Row.tell.
+// Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
+// wire types unchanged. To add a field, you therefore only need to edit core/wire and Row.tell, and to increment
+// bodyFormat.
 type Told struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
 	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check that changed the row; resets when agentd restarts

@@ -152,7 +152,7 @@ func (m *move) toPostgres(ctx context.Context) error {
 		if same, err := m.sameDSN(used); !same && !errors.Is(err, fs.ErrNotExist) {
 			return cmp.Or[error](err, moved)
 		}
-		return datadir.SetDSNFile(m.Dir, m.DSNFile) // the DSN file may have been moved
+		return datadir.SetDSNFile(m.Dir, m.DSNFile) // already migrated; save the DSN file's path, which may have changed
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:

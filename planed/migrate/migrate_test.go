@@ -211,7 +211,7 @@ func TestMoveRefusesToLoseOrReviveData(t *testing.T) { // R23
 		t.Fatal("the database does not serve after a failed move")
 	}
 	must(t, sql(`UPDATE audit SET seq = 3 WHERE seq = 99`))
-	unknown := copied() // the file may be a store that can be repaired
+	unknown := copied() // ToFile must not overwrite a damaged file, which may be a store that can be repaired
 	must(t, os.Truncate(filepath.Join(unknown.Dir, datadir.FileStore), 3*4096))
 	refused(ToFile, unknown, "cannot tell whether")
 	replica := copied()
@@ -226,8 +226,8 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	db := newDatabase(t, &o)
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
-	// Before the second run, SetDSNFile puts the setting back. This simulates a restore that was killed before its
-	// last step.
+	// A restore clears the data directory's DSN file setting in its last step. Setting it again before the second run
+	// simulates a restore that was killed before that step.
 	for range 2 {
 		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
 		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})

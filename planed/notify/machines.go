@@ -33,7 +33,8 @@ type condition struct {
 func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
 	switch {
 	case !begins:
-		// A single check keeps a machine present for Policy.Silence, so wait longer than that.
+		// A single check keeps a machine present for Policy.Silence. Wait longer than that, so that one check alone
+		// does not count as the end of an absence.
 		return n.Policy.Silence() * 3 / 2
 	case kind == blocked:
 		return n.Policy.Silence() / 2 // a start or an update often blocks a machine for a few seconds
@@ -62,7 +63,7 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 	for id, has := range current {
 		differs := has ^ n.state.Reported[id]
 		if has&absent != 0 {
-			differs &^= blocked // the blockers of an absent machine are outdated
+			differs &^= blocked // report no change of an absent machine's blockers, because they are outdated
 		}
 		for kind := range kinds {
 			if c := (condition{id, kind}); differs&kind != 0 {

@@ -196,6 +196,6 @@ func TestFailedEventIsRetriedAndDelaysNoOther(t *testing.T) {
 		p.set("db", 0)
 		p.expect(12*time.Hour, "web is absent")
 		p.locked(func() { p.refuse = "" })
-		p.expect(24 * time.Hour) // the event that db has returned failed too often and was dropped
+		p.expect(24 * time.Hour) // the notification of db's return was dropped after too many failed attempts
 	})
 }

@@ -19,8 +19,8 @@ type model struct {
 	orders []*Order
 	locked bool
 
-	// The fields below belong to the machine. journal has the state of each order that it started.
-	// The plane has confirmed a state that ends with "!".
+	// The fields below belong to the machine. journal maps each order that the machine started to its state. A "!" is
+	// appended to the state once the plane has confirmed it.
 	journal map[string]string
 	late    []func() // requests that arrive again later
 	events  []string
@@ -126,9 +126,8 @@ func (m *model) exchange(faults bool) {
 	case mood == 0:
 		m.report(faults, id, wire.OrderReport{State: wire.OrderWaiting, Claim: claims, Code: "disk_floor"})
 	case mood == 1:
-		// The machine does not record this refusal. If the report gets lost, the plane hands out the
-		// order again. The machine then possibly starts it, because a person has added the signer
-		// since.
+		// The machine does not record this refusal in its journal. If the report gets lost, the plane hands out the
+		// order again. The machine may then start it, as it would if a person had added the signer in the meantime.
 		m.report(faults, id, wire.OrderReport{State: wire.OrderRefused, Claim: claims, Code: wire.OrderSignerUnknown})
 	default:
 		m.note("the machine starts %s", id)

@@ -148,9 +148,9 @@ func (o *Order) Claim(now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.claim", "")}
 }
 
-// final reports whether the order's outcome is certain, either because the machine reported it or
-// because the machine never had the order. If the plane ended an order after handing it out, a later
-// report from the machine overrides that outcome.
+// final reports whether the order has ended with an outcome that is certain, either because the machine reported it
+// or because the machine never had the order. An outcome that the plane set after handing out the order is not final:
+// a later report from the machine overrides it.
 func (o *Order) final() bool {
 	switch o.State {
 	case wire.OrderCancelled, wire.OrderExpired:

@@ -130,7 +130,7 @@ func (r record) after(f facts) record {
 	return r
 }
 
-// forgetFuture clears the times after limit. Such times mean that the clock was set back.
+// forgetFuture clears each time in r that is later than limit. Such a time means that the clock was set back.
 func (r *record) forgetFuture(limit time.Time) {
 	for _, c := range []*machine.Cutoff{&r.Lapsed, &r.Spared} {
 		if c.At.After(limit) {

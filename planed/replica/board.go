@@ -128,7 +128,7 @@ func Update[T any](ctx context.Context, b *Board, name string, change func(*T) b
 
 // FirstUse records the use of a nonce, and reports whether this is its first use on any replica.
 func (b *Board) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
-	const skew = 5 * time.Minute // a replica with a slow clock accepts the nonce for longer
+	const skew = 5 * time.Minute // keep the record after the expiry, because a replica with a slow clock still accepts the nonce
 	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
 	if errors.Is(err, store.ErrChanged) {
 		return false, nil

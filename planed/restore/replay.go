@@ -33,7 +33,7 @@ func (c *chain) add(e wire.AuditEntry) error {
 		case e.Seq < c.head.Seq:
 			return nil
 		}
-		c.met = e.Seq == c.head.Seq+1 // the copy may start right after the backup's last entry
+		c.met = e.Seq == c.head.Seq+1 // the log may omit the backup's last entry and start with the next one
 	}
 	head, err := audit.Next(c.head, e)
 	if err != nil {
@@ -159,8 +159,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	}
 	switch {
 	case errors.Is(err, store.ErrLastOwner):
-		// Without this person or key, no owner could log in. Skip the change, even if its purpose was to remove
-		// a stolen key.
+		// The change would leave no owner who can log in. Skip it, even if its purpose was to remove a stolen key.
 		p.not(e, "the backup has no other owner who can log in; if this owner's key may have been stolen, run planed recover-owner --lock-others before you start the plane")
 		return nil
 	case err == nil && list != nil:

@@ -120,7 +120,7 @@ const actor = "local:restore"
 // Run restores a backup. If it returns an error, no data is lost. However, a PostgreSQL database may already be
 // marked as retired, in which case the plane cannot start until Run succeeds.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	release, err := datadir.Lock(o.Dir) // detects a running replica, which does not lock plane.db
+	release, err := datadir.Lock(o.Dir) // this lock detects a running replica; the lock on plane.db below does not
 	if err != nil {
 		return nil, fault.Of(err).WithHint("stop planed first")
 	}
@@ -280,7 +280,7 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 	_, noFormer := os.Lstat(former)
 	now, err := os.Lstat(path)
 	switch {
-	case r.Database != "" && noFormer == nil: // the previous store was the database, not this file
+	case r.Database != "" && noFormer == nil: // FormerFile exists, and the previous store was the database, not plane.db
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("cannot open the store: %w", err)

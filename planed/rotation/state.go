@@ -218,9 +218,9 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 	return []audit.Event{s.event(now, "local:host", "adopt", detail)}, nil
 }
 
-// adoptOne ends a running rotation if one of its two values has disappeared from the plane's host. This
-// happens if the store was restored from a backup that was made before the rotation ended, or if
-// somebody removed a value. Machines that use the missing value then fetch the remaining one.
+// adoptOne ends a running rotation if one of its two values is missing from the plane's host. A value can be missing
+// because somebody removed it, or because the store was restored from a backup that was made before the rotation
+// ended. Machines that use the missing value then fetch the remaining one.
 func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]audit.Event, error) {
 	r := s.Run
 	if secondary != nil || only.Version == r.From && r.ToDigest.IsZero() {

@@ -253,7 +253,7 @@ func (g *guard) round() {
 	var over []*guarded
 	g.mu.Lock()
 	for d := range g.conns {
-		// Subtract one round, because the connection may have changed state just before that round ended.
+		// Subtract one round, because the connection may have changed state at the very end of round d.since.
 		if time.Duration(n-d.since.Load()-1)*guardEvery >= g.limits.of(http.ConnState(d.state.Load())) {
 			over = append(over, d)
 		}

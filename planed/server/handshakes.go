@@ -32,7 +32,8 @@ const handshakeWait = 5 * time.Second
 
 var errHandshakes = errors.New("too many handshakes")
 
-// newHandshakes returns a queue that uses at most a quarter of the plane's connections.
+// newHandshakes returns the handshake queue for machines, with a separate queue for people inside it. At most a
+// quarter of the plane's connections can wait in the queue for machines.
 func newHandshakes(connections int, shed func()) *handshakes {
 	turns := 2 * runtime.GOMAXPROCS(0)
 	people := &handshakes{turns: make(chan struct{}, turns), most: int64(connections)}

@@ -124,7 +124,8 @@ func (s *Server) mtlsConfig() *tls.Config {
 func (s *Server) listenMTLS() (net.Listener, error) {
 	o := s.opts
 	if o.MTLSListen == "" {
-		// Machines that use mutual TLS can only use this listener.
+		// Refuse to start if any machine uses mutual TLS, because such a machine cannot connect without this
+		// listener.
 		certified, err := s.store.Certificates(time.Now(), nil)
 		if err != nil {
 			return nil, err

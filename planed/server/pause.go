@@ -74,7 +74,7 @@ func (s *Server) standIn() {
 	for addr, own := range s.sockets {
 		l, err := duplicate(own)
 		if err != nil {
-			continue // the next Server opens the socket again
+			continue // this socket cannot be kept, so the next Server opens a new one
 		}
 		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.handshakes.admit}
 		if addr == o.MTLSListen {

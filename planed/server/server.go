@@ -410,7 +410,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		delay, cancel := context.WithTimeout(context.Background(), o.DrainDelay)
 		defer cancel()
 		if err = s.attend(delay, hup); errors.Is(err, ErrPaused) {
-			err = nil // ignore the error, since the plane is shutting down
+			err = nil // ignore the request to pause, since the plane is shutting down
 		}
 	}
 	drain, cancel := context.WithTimeout(context.Background(), drainFor)

@@ -266,8 +266,8 @@ func (u *URL) Erase(keep int64) error {
 	return nil
 }
 
-// Only returns true if this version's URL is the current URL in plane.json. After an aborted rotation, the
-// abandoned URL must also be in the list of former URLs.
+// Only reports whether the URL with this version is the current URL in plane.json. After an aborted rotation, it also
+// requires the abandoned URL to be in the list of former URLs.
 func (u *URL) Only(version int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

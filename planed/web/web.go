@@ -100,7 +100,7 @@ const Life = time.Hour
 const (
 	cookieSession = "__Host-fleet"
 	cookieForm    = "__Host-fleet-form" // form tokens are bound to this cookie before a person has signed in
-	maxAtOnce     = 64                  // requests of all signed-in persons
+	maxAtOnce     = 64                  // limit on concurrent requests of all signed-in persons together
 	maxPerPerson  = 16
 
 	pathLook    = "/approve/look"
@@ -214,7 +214,7 @@ func (p *Pages) show(w http.ResponseWriter, status int, v page) {
 		w.Header().Set("Retry-After", "5")
 	}
 	w.WriteHeader(status)
-	w.Write([]byte(b.String())) // ignore the error: the browser has closed the connection
+	w.Write([]byte(b.String())) // ignore the error: it means that the browser has closed the connection
 }
 
 // visitor is a signed-in person and their session.
@@ -245,9 +245,10 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 	return visitor{who, d}, err == nil
 }
 
-// signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the
-// given status. It also limits the concurrent requests, because a long page stays in memory until the browser has
-// read it. Strangers do not count, so they cannot keep people out, and no person can use up the limit.
+// signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
+// status. signedIn also limits concurrent requests, because a long page stays in memory until the browser has read
+// it. Only the requests of signed-in persons count, so strangers cannot keep people out. Each person also has a lower
+// limit, so that one person cannot use up the total.
 func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.visitor(w, r, status)

@@ -437,7 +437,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 			t.Errorf("%s: redirected to %s", name, l)
 		}
 		shown := a.body
-		if name == "review" { // the report of the machine appears as text
+		if name == "review" { // this page must show what the machine reported, as escaped text
 			for _, text := range []string{"&lt;script&gt;", "&lt;img", "javascript:alert(1)", "&#39; onload=&#39;x", "https://evil.example/"} {
 				if !strings.Contains(shown, text) {
 					t.Errorf("the review lacks %s: %s", text, shown)

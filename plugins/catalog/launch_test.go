@@ -102,7 +102,7 @@ func TestFailedStartGivesOneClearError(t *testing.T) { // R41
 			path := withBad(t, c, f.way)
 			c.Limits.Start = 30 * time.Second
 			if f.way == "hang" || f.way == "deaf" {
-				c.Limits.Start = 5 * time.Second // the process must have started by then
+				c.Limits.Start = 5 * time.Second // short, but long enough for the plugin's process to start
 			}
 			began := time.Now()
 			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)

@@ -130,8 +130,8 @@ func here(t testing.TB) *localhost.Host {
 	return &localhost.Host{F: f}
 }
 
-// processesOf returns the IDs of the running plugins of the catalog in home, and of their
-// child processes. It finds them by the variable sdk.EnvRunDir in their environment.
+// processesOf returns the process IDs of the running plugins and of their child processes, for the catalog whose
+// directory is `home`. It finds them by the variable sdk.EnvRunDir in their environment.
 func processesOf(t testing.TB, home string) (pids []int) {
 	t.Helper()
 	dirs, err := os.ReadDir("/proc")

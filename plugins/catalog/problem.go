@@ -46,7 +46,7 @@ func lastWords(stderr string) string {
 	if len(lines) == 0 {
 		return "it printed no error"
 	}
-	// The first line of a Go panic says what happened.
+	// Quote the last line. After a Go panic, quote the panic's first line instead, because it says what happened.
 	say := lines[len(lines)-1]
 	for _, l := range lines {
 		if strings.HasPrefix(l, "panic: ") || strings.HasPrefix(l, "fatal error: ") {

@@ -37,8 +37,8 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
 	}
-	// Lock the file under a temporary name, and then rename it. Otherwise another process could find it unlocked
-	// and remove the directory.
+	// Lock the file under a temporary name, and then rename it to runLock. If it were created as runLock, another
+	// process could find it not yet locked and remove the directory.
 	making := filepath.Join(path, runLock+".new")
 	f, err := os.OpenFile(making, os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {

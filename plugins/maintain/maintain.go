@@ -67,7 +67,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	o.local.Notef = func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }
 	o.local.Report = func(s wire.Step) {
 		if s.Status == wire.StepFailed {
-			s.Detail = "" // agentd prints the error
+			s.Detail = "" // omit the error here, because agentd prints it
 		}
 		fmt.Fprintln(stderr, strings.TrimSpace(fmt.Sprintf("%-12s %-8s %s", s.Name, s.Status, s.Detail)))
 	}

@@ -97,8 +97,8 @@ func (r *route) lost() (sdk.Hop, string, bool) {
 	return sdk.Hop{}, "", false
 }
 
-// stream is the connection to the target through the jump hosts. If a jump host disconnects, Read tells the host
-// process which one before it returns the error.
+// stream is the connection to the target through the jump hosts. If a jump host disconnects, Read reports that jump
+// host to the host process, and then returns the error.
 type stream struct {
 	net.Conn
 	route *route

@@ -52,7 +52,7 @@ type machine struct {
 // quick, they are absent after 6 s.
 const steady, quick = "10m", "500ms"
 
-// newPlane creates and starts a plane with the interval steady.
+// newPlane creates and starts a plane with the check interval `steady`.
 func newPlane(ctx context.Context, dir string) (*plane, error) {
 	addr, err := port.Reserve()
 	if err != nil {

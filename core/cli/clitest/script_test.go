@@ -95,9 +95,9 @@ func current(ts *testscript.TestScript) *plane {
 	return p.(*plane)
 }
 
-// cmdPlane is the script command `plane new|stop|start|quick`. new creates a plane, logs dana in,
-// and sets $PLANE to its URL, $PIN to its pin and $PLANE_DIR to its data directory. `plane start` starts that plane
-// again with the check interval steady, and `plane quick` with the interval quick.
+// cmdPlane is the script command `plane new|stop|start|quick`. `plane new` creates a plane, logs dana in, and sets
+// $PLANE to its URL, $PIN to its pin and $PLANE_DIR to its data directory. `plane start` starts that plane again with
+// the check interval `steady`, and `plane quick` with the interval `quick`.
 func cmdPlane(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		switch strings.Join(args, " ") {

@@ -18,7 +18,8 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// The output of the plugin is limited, and its processes are ended (R41).
+// When fleet runs a vendor plugin to get its description, it must limit the plugin's output and end the plugin's
+// processes (R41).
 func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("artifacts are for linux and darwin, and this looks into /proc")

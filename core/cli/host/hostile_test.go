@@ -76,8 +76,8 @@ var hostileLines = map[string]string{
 	"mux start": "", "mux status": "", "mux stop": "", "version": "", "config": "", "completion": "",
 }
 
-// overSSH lists the commands that show texts of a machine only after they have connected to it over
-// SSH, which needs plugins.
+// overSSH lists the commands that show text from a machine only after they have connected to it over SSH. Such a
+// connection needs plugins.
 var overSSH = map[string]bool{"update": true, "rollback": true, "uninstall": true, "host link": true}
 
 // silent lists the commands that print only text of fleet itself, even if the plane returns an

@@ -61,7 +61,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 		return what, err
 	}
 	m := doc.Machine
-	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name) // a rename never deletes another machine
+	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name) // if m is about to be renamed, --replace must not delete another machine
 	what.Changes, err = r.apply(ctx, m, o)
 	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
 	if f := fault.Of(err); f != nil {

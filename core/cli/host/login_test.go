@@ -50,7 +50,7 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	if _, err := operator.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
 		t.Fatal(err)
 	}
-	for _, warns := range []bool{true, false} { // only the first login changes the person, so only it warns
+	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns
 		var out, errOut bytes.Buffer
 		exit := Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, Build{Version: "1"})
 		if exit != 0 || strings.Contains(errOut.String(), "this key belongs to mo, but your last login here was as dana") != warns {

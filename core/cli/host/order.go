@@ -284,7 +284,7 @@ func (k *orderKey) sign(at *fanout.One, text []byte) ([]byte, error) {
 	}
 	if strings.HasPrefix(k.signer.PublicKey().Type(), "sk-") {
 		at.Notef("touch your security key to sign the order for %s", at.Label())
-		defer k.drop() // reconnect for the next order, because the person may be slow to touch the key
+		defer k.drop() // reconnect for the next order, because waiting for the touch can use up the connection's deadline
 	}
 	return artifact.Sign(text, k.signer, wire.NamespaceOrder)
 }

@@ -54,8 +54,8 @@ func onAgentd(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, in
 	}, table)
 }
 
-// missingSigners returns how many keys `agentd signers rm` did not find. It has removed the other keys. The result
-// is 0 for any other error, which says nothing about the keys.
+// missingSigners returns the number of keys that `agentd signers rm` reports in err as not found. agentd has still
+// removed the other keys in that case. Any other error says nothing about the keys, so the result is 0.
 func missingSigners(err error) int {
 	if f := fault.Of(err); err != nil && f.Exit == fault.NotFound && strings.HasPrefix(f.Msg, "not a signer of this machine: ") {
 		return strings.Count(f.Msg, "SHA256:")

@@ -220,9 +220,9 @@ func gone(c *ssh.Conn) bool {
 	}
 }
 
-// control runs `agentd start` or `agentd stop` on the machine. A "restart" request only starts the agent,
-// because clients send it only if the agent is unresponsive. Unlike "start", it leaves a deliberately stopped
-// agent alone.
+// control runs `agentd start` or `agentd stop` on the machine. A "restart" request only starts the agent, because
+// clients send that request only if the agent is unresponsive. Unlike "start", "restart" does not start a
+// deliberately stopped agent.
 func (a *requester) control(ctx context.Context) {
 	st, err := a.controlled(ctx)
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})

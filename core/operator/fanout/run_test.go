@@ -106,7 +106,7 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 			t.Errorf("%s: exit %d", name, exit)
 		}
 		for l := range strings.Lines(out + errOut) {
-			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") && !strings.Contains(l, "hint: ") { // people paste hints
+			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") && !strings.Contains(l, "hint: ") { // hints may be longer, because people paste them
 				t.Errorf("%s: %d characters: %s", name, n, l)
 			}
 		}
@@ -149,7 +149,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 			for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
 			}
 			if n == limit {
-				once.Do(func() { close(gate) }) // as many machines run as --parallel allows
+				once.Do(func() { close(gate) }) // the --parallel limit is reached, so let the machines finish
 			}
 			<-gate
 			return Outcome{}, nil

@@ -63,7 +63,7 @@ type Conn struct {
 
 // Close ends the connection.
 func (c *Conn) Close() error {
-	defer c.strangers.forget(c) // after Stream.Close, because an open connection still counts toward the limit
+	defer c.strangers.forget(c) // deferred, because c must count toward maxStrangers until it is closed
 	return c.Stream.Close()
 }
 

@@ -238,12 +238,14 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	case cert.CertType != ssh.HostCert:
 		return errors.New("it is not a host certificate")
 	case len(cert.ValidPrincipals) == 0:
-		// OpenSSH accepts a certificate without principals for any host, so it does not identify this one.
+		// OpenSSH treats a certificate without principals as valid for any host. fleet refuses it, because it does
+		// not identify this host.
 		return errors.New("it names no host")
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
 		return fmt.Errorf("it expired at %s", time.Unix(int64(cert.ValidBefore), 0).UTC().Format(time.RFC3339))
 	}
-	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards.
+	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards, so match them
+	// here and pass CheckCert the matching principal instead of the host name.
 	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return wildcard(p, host) }); i >= 0 {
 		host = cert.ValidPrincipals[i]
 	}

@@ -156,7 +156,7 @@ func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs,
 	probe := []string{"-G", "-F", "/dev/null", "-J", plainJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", plainHost}
 	text, _, err := r.run(ctx, program, probe, plainHost)
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
-		// OpenSSH before 7.3 has neither -J nor IdentityAgent.
+		// Try again without the extra options, because OpenSSH before 7.3 has neither -J nor IdentityAgent.
 		text, _, err = r.run(ctx, program, []string{"-G", "-F", "/dev/null", "--", plainHost}, plainHost)
 	}
 	if err != nil {

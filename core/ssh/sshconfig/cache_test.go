@@ -229,7 +229,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.write("config", "User v\n")
-	w.write("config", string(was)) // the old content again, so only the times show that the file has changed
+	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
 	if why := w.r.keep(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
 		t.Error(why)
 	}

@@ -21,7 +21,7 @@ type edits struct {
 
 func (e *edits) pick(from ...string) string { return from[e.IntN(len(from))] }
 
-// file returns the name of a file that the configuration possibly includes.
+// file returns a random name from a fixed list of files that the configuration may include.
 func (e *edits) file() string {
 	return e.pick("config", ".ssh/a", ".ssh/conf.d/1.conf", ".ssh/conf.d/2.conf", ".ssh/conf.d/.3.conf", ".ssh/conf.d/other",
 		".ssh/d1/x", ".ssh/d2/x", ".ssh/box.conf", "site/a", "site/b", "flag")

@@ -306,7 +306,7 @@ func (v *inputs) compareTrace(t *trace) string {
 	return ""
 }
 
-// covers reports whether creating a file that matches an Include pattern would change the digest.
+// covers reports whether the digest would change if somebody created a file that matches the Include pattern.
 func (v *inputs) covers(pattern string) bool {
 	pattern, err := v.anchor(pattern, true)
 	if err != nil {

@@ -246,8 +246,8 @@ func homeOf(userKnownHosts string) string {
 	if !ok || len(first) < 2 {
 		return ""
 	}
-	// The value is `HOME/.ssh/known_hosts HOME/.ssh/known_hosts2`. The second path is
-	// one character longer.
+	// The value is `HOME/.ssh/known_hosts HOME/.ssh/known_hosts2`. The second path is one character longer than the
+	// first, so the first path's length follows from the total.
 	half := (len(userKnownHosts) - 2) / 2
 	home, ok := strings.CutSuffix(userKnownHosts[:half], "/.ssh/known_hosts")
 	if !ok || !path.IsAbs(userKnownHosts) {

@@ -32,8 +32,8 @@ func TestTokensAreExpanded(t *testing.T) {
 	}
 }
 
-// ProxyCommand supports few tokens, no variables, and nothing that is special in a
-// shell.
+// ProxyCommand supports only a few tokens and no variables. A host or user name with shell metacharacters is
+// rejected.
 func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	p := testExpander()
 	if got, err := p.command("relay %h:%p %r %n %k %% ${HOME}"); err != nil || got != "relay h.example:2001 u box box % ${HOME}" {

@@ -66,7 +66,7 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	l.refusal.Methods = c.AllowedMethods
 	if n := len(c.PartialSuccessMethods); n > l.partial {
 		l.partial = n
-		l.from = l.signed + 1 // the server accepted the last key, and requires a second, different one
+		l.from = l.signed + 1 // the server accepted the key that just signed, but requires another key too
 	} else if l.loaded {
 		l.from = len(l.keys)
 		if l.refused >= 0 {

@@ -57,8 +57,9 @@ var (
 // Options are the options of Open. The zero value is suitable for planed serve.
 type Options struct {
 	Create bool // create the file if it does not exist
-	// Offline opens the store for maintenance while the plane is stopped. The store then leaves the recorded
-	// time of the plane's shutdown unchanged. Otherwise, machines would look absent after the outage.
+	// Offline opens the store for maintenance while the plane is stopped. The store then leaves the recorded time of
+	// the plane's shutdown unchanged. If that time moved forward, the plane's downtime would count as silence of the
+	// machines, and they would look absent at the next start.
 	Offline    bool
 	FlushEvery time.Duration // 0 means 5 s
 	// TombstonesFor is how long a tombstone is kept after its credential was last

@@ -39,7 +39,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 
 // closedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
 func (s *survey) closedFile(path string) error {
-	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would turn the file into a new store
+	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would treat an empty file as a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
 	}
 	db, err := openFile(path, true) // bbolt locks the file, and reads only the meta pages

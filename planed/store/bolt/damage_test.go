@@ -14,7 +14,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// sample returns a store with machines, and an audit log of several pages that ends with the entry last.
+// sample returns the file of a store that has machines and an audit log of several pages. "last" is the sequence
+// number of the last audit entry.
 func sample(t testing.TB) (file []byte, last uint64) {
 	path := old(t, "format-2.db")
 	s, err := Open(path, Options{Offline: true})

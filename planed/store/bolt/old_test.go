@@ -89,8 +89,8 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// An old planed ignores that a person is locked, so it must not open the file
-	// any more.
+	// The upgrade must raise the file's format, so that an old planed refuses the file. An old planed would ignore
+	// that a person is locked.
 	if n := formatOf(t, path); n != format {
 		t.Fatalf("the format is %d", n)
 	}
@@ -174,8 +174,8 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 	}
 }
 
-// The released planed cannot open a store with a newer format. The format is therefore raised only when audit entries
-// are removed.
+// The released planed cannot open a store with a newer format. To keep the store usable for it, the format is raised
+// to formatPruned only when audit entries are removed.
 func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	for _, want := range []int{format, formatPruned, formatPruned} {

@@ -220,7 +220,7 @@ func (s *Store) lastHeard(index uint32) time.Time {
 	if n := int(index / perPage); n < len(pages) {
 		return pages[n].get(uint16(index % perPage))
 	}
-	return time.Time{} // the row is still being created
+	return time.Time{} // the page does not exist yet, because the row is still being created
 }
 
 func pageKey(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }

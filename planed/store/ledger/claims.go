@@ -66,8 +66,8 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		}
 		sealed := t.Get(SealedOrders, SeqKey(o.Number))
 		if code == "" && sealed == nil {
-			// The order's text is gone: the plane deleted it when it ended the order, before a report from the
-			// machine reopened the order.
+			// The order cannot be delivered, because its encrypted text is gone. The plane deleted the text when it
+			// ended the order, and a later report from the machine reopened the order.
 			code = wire.OrderPlaneRestored
 		}
 		if code != "" {
@@ -123,7 +123,7 @@ func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, run
 		return out, err
 	})
 	if err == nil && refund && req.Gap > 0 {
-		s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace { // a lost refund only delays the machine
+		s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace { // ignore errors: a lost refund only delays the machine
 			h.meter.Return(machine.PriceRead, req.Gap)
 			return Trace{}
 		})

@@ -97,7 +97,7 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 		h.said && h.instance == padded(c.Mark.Instance) && h.body == c.Digest && h.gate == c.Gate
 	if !plain {
 		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
-		trace.Heard = err != nil // the machine is present, although its check is refused
+		trace.Heard = err != nil // a machine whose check is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
 	out.Held = machine.Held{URL: int64(h.url), Trust: int64(h.trust)}

@@ -155,7 +155,7 @@ func Result[X, T any](ctx context.Context, in func(context.Context, func(X) erro
 		return err
 	})
 	if err != nil {
-		return none, err // the operation may still be writing to out
+		return none, err // do not return "out", because the operation may still be running and writing to it
 	}
 	return out, nil
 }

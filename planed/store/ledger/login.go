@@ -201,7 +201,7 @@ func (s *Ledger) MayLogin(ctx context.Context, fingerprint string, invitation se
 	err = s.backend.View(ctx, func(t Reader) error {
 		e, err := entryOf(t, fingerprint, invitation, now)
 		if errors.As(err, new(*store.OthersKeyError)) {
-			err = nil // MayLogin refuses only unknown keys; Login will return this error
+			err = nil // the key is known, so let the login proceed; Login will return this error
 		}
 		person = e.name
 		return err

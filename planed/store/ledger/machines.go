@@ -46,8 +46,8 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		return did, t.Append(heard.Events...)
 	})
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
-		// Try to record the time of the check. Otherwise the machine would look absent because of a fault in the
-		// plane (R19).
+		// The transaction failed, but still try to record the time of the check. Otherwise the machine would look
+		// absent because of a fault in the plane (R19).
 		s.backend.Visit(ctx, c.Machine, c.At, func(*Hot) Trace { return Trace{Heard: true} })
 	}
 	if err != nil {

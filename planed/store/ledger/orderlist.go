@@ -127,7 +127,7 @@ func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
 // waitingOfLocked selects the waiting orders whose submitter is locked.
 func waitingOfLocked(t Reader) func(order.Entry) bool {
 	locked := map[string]bool{}
-	each(t, Persons, func(name string, r personRecord) error { // if a record is unreadable, that person's orders stay
+	each(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
 		locked[name] = r.locked()
 		return nil
 	})

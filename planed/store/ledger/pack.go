@@ -51,7 +51,7 @@ func (h *Hot) Unpack(summary, pulse []byte) error {
 	unpack(pulse, p[:])
 	suspected := h.two
 	unpack(summary, s[:])
-	if suspected && !h.two { // as in Warm
+	if suspected && !h.two { // as in Warm, reset the lines when the machine is no longer a suspected clone
 		h.lines = machine.Lines{}
 	}
 	return nil

@@ -278,7 +278,7 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 	if !p.locked() && c.Since.IsZero() {
 		return nil
 	}
-	t.Delete(Guesses, []byte(c.Name)) // forget the wrong codes, because a thief may have entered them
+	t.Delete(Guesses, []byte(c.Name)) // reset the count of wrong enrollment codes, which a thief may have entered
 	if !p.locked() {
 		e, err := t.endings(c.Name, "", true, c.Since)
 		if err != nil {

@@ -140,7 +140,7 @@ func (s *Ledger) Tokens(ctx context.Context) ([]store.Token, error) {
 	return view(ctx, s, func(t Reader) ([]store.Token, error) {
 		all := []store.Token{}
 		err := each(t, Tokens, func(k string, r tokenRecord) error {
-			if used[k].After(r.LastUsed) { // another replica may have seen a later use
+			if used[k].After(r.LastUsed) { // keep the stored time if it is later; another replica may have written it
 				r.LastUsed = used[k]
 			}
 			all = append(all, r.token())

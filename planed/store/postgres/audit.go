@@ -48,7 +48,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	}
 	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
 	m := scanning
-	if f.Limit > 0 && f.Since.IsZero() { // the audit sink must not wait for slow list queries
+	if f.Limit > 0 && f.Since.IsZero() { // the audit sink reads this way, and must not wait behind slow list queries
 		m = viewing
 	}
 	err := s.run(ctx, m, func(t *tx) error {

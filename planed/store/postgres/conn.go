@@ -109,7 +109,7 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 	switch {
 	case m.lock:
 		return s.writer, nil
-	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // modes with their own timeout are too slow for this pool
+	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // an urgent call with its own timeout is too slow for s.checks
 		return s.checks, nil
 	case m.machine:
 		return s.pool, s.forMachines
@@ -147,7 +147,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	}
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
 	if f, ok := errors.AsType[*failure](err); ok && f.lost {
-		c.Hijack().PgConn().Conn().Close() // the pool would wait for the server before freeing the slot
+		c.Hijack().PgConn().Conn().Close() // close it here, or the pool would wait for the server before freeing the slot
 		s.pool.Reset()
 		s.checks.Reset()
 		s.writer.Reset()

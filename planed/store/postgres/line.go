@@ -20,8 +20,8 @@ type line[T any] struct {
 
 type pace struct {
 	queue, group int // maximum number of jobs in the queue and in one group
-	// pause is how long the worker collects jobs for a group. It skips the pause if the group is full or if jobs
-	// are arriving one at a time.
+	// pause is how long the worker collects jobs for a group. The worker skips the pause if the group is full or if
+	// jobs are arriving one at a time.
 	pause  time.Duration
 	strict bool // never skip the pause, so that it acts as a rate limit
 }

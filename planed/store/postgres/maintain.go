@@ -26,7 +26,7 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	n, sized := st.stats, st.sized
 	st.Unlock()
-	// These queries are quick, so they must not wait for slow lists as Store.measure does.
+	// These queries are quick, so they do not use Store.measure, which would make them wait behind slow list queries.
 	ctx, err := context.Background(), st.reachable()
 	if err == nil {
 		err = s.query(ctx, `SELECT machines, tombstones, audit_bytes, audit_seq + 1 - (SELECT coalesce(min(seq), 1) FROM audit),

@@ -133,7 +133,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	s.every(work, enroll.Life, s.networks.forget)
 	if !opts.Offline {
 		s.every(work, beatEvery, func() { s.beat(work) })
-		s.every(work, time.Second, func() { s.flushUses(work) }) // after a failure, the next run writes the same values
+		s.every(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush
 		s.every(work, 5*time.Second, func() { s.FlushTokens(work) })
 		opened := s.opts.Now()
 		s.workers.Go(func() { s.expire(work, opened) })

@@ -39,8 +39,8 @@ func (f fixture) Open(t *testing.T) store.Store {
 	return open(t, f.db.DSN()+"&search_path="+f.schema, Options{patient: true, Now: func() time.Time { return storetest.Base }})
 }
 
-// Crash disconnects the replica without a flush, then kills and restarts the PostgreSQL server. The model test calls
-// Crash hundreds of times, so in that test the server keeps running.
+// Crash disconnects the replica without a flush, then kills and restarts the PostgreSQL server. In the model test, it
+// skips the restart, because that test calls Crash hundreds of times.
 func (f fixture) Crash(t *testing.T, s store.Store) {
 	s.(*Store).disconnect()
 	if !strings.Contains(t.Name(), "Model") {

@@ -105,7 +105,8 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 			gone = append(gone, []byte(d.Hex()))
 		}
 	}
-	// Check "looked" again: a request must not be evicted if a person has viewed it since the query above.
+	// The DELETE tests the "looked" column again: a request must not be evicted if a person has viewed it since the
+	// query above.
 	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
 }
 

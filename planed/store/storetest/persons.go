@@ -255,7 +255,7 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 				role := rapid.SampledFrom([]string{wire.RoleOwner, wire.RoleMember}).Draw(t, "role")
 				inv := secret.New("fi_")
 				if err := s.Invite(ctx, store.Invitation{Actor: "person:a", Digest: inv.Digest(), Person: name, Role: role, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
-					continue // the person is locked
+					continue // a locked person cannot be invited
 				}
 				l, _ := login(key, inv, Base)
 				if _, err := s.Login(ctx, l); err != nil && !errors.Is(err, store.ErrKeyRemoved) {

@@ -115,8 +115,8 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		t.Fatal(err)
 	}
 	want("deleted", store.Rotations{})
-	// If the clock was set back, a credential's issue time can be in the future. Such a credential is treated
-	// as old.
+	// If the clock was set back, a credential's issue time can be in the future. Such a credential counts as old
+	// enough for OlderThan, so its machine is asked to rotate.
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Wish{Kind: "rotate", OlderThan: time.Hour}})

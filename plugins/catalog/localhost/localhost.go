@@ -55,7 +55,7 @@ func Gather() (sdk.Facts, error) {
 	}
 	if b, err := os.ReadFile("/proc/1/comm"); err == nil {
 		f.Init = strings.TrimSpace(string(b))
-	} else if _, err := os.Stat("/run/systemd/system"); err == nil { // hidepid hides process 1; see sd_booted(3)
+	} else if _, err := os.Stat("/run/systemd/system"); err == nil { // fallback if hidepid hides process 1; see sd_booted(3)
 		f.Init = "systemd"
 	} else if f.OS == "darwin" {
 		f.Init = "launchd"

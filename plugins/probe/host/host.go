@@ -194,7 +194,7 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 		return nil, err
 	}
 	spare := []string{f.User}
-	if !kills(string(r.Stdout), "root") { // root is exempt by default, but an explicit list replaces that default
+	if !kills(string(r.Stdout), "root") { // keep root exempt: the list in the remedy replaces logind's default exemption
 		spare = append(spare, "root")
 	}
 	return []sdk.Finding{{
@@ -230,7 +230,8 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			Remedy: "check the disk for errors, then remount the file system writable",
 		}}, nil
 	}
-	// A file system without a limit reports a size of 0, as ramfs and many FUSE mounts do.
+	// Skip a file system that reports a size of 0, because it has no limit. ramfs and many FUSE mounts report that
+	// size.
 	if s := below(st.BytesFree, diskBlock, diskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,

@@ -48,7 +48,8 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 		for _, f := range r.Files {
 			h.text.Write(f.Content)
 		}
-		// Some service managers receive the program on a command line instead of in a file.
+		// Some service managers receive the program on a command line instead of in a file. If the files lack the
+		// program or its argument, also record the commands that these methods run.
 		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
 			if !h.has(program) || !h.has(argument) {
 				_ = do(ctx, h, spec)

@@ -209,8 +209,8 @@ func (Manager) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return err
 }
 
-// Disable removes the @reboot line and stops the service. It ignores a failure to edit the crontab, unless the
-// line may still be there.
+// Disable removes the @reboot line and stops the service. If the crontab cannot be edited, Disable returns that error
+// only if the line may still be there.
 func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	err := editCrontab(ctx, h, s, "")
 	if errors.Is(err, sdk.ErrUnsupported) {

@@ -73,8 +73,8 @@ func start(t *testing.T, w *world.World) sdk.Status {
 	return untilReady(t, w)
 }
 
-// untilReady waits until the agent runs and has written to the file runs. The status is "running"
-// as soon as the supervisor has forked, which can be before the agent has set its trap.
+// untilReady waits until the agent is running and has written to the file "runs". The status alone is not enough: it
+// is "running" as soon as the supervisor has forked, which can be before the agent has set its trap.
 func untilReady(t *testing.T, w *world.World) sdk.Status {
 	t.Helper()
 	return until(t, w, func(s sdk.Status) bool {
@@ -169,8 +169,8 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
-	// Simulate that the system has given the old agent's process ID to the other program: the
-	// files contain the other program's ID, but a different start time.
+	// Simulate that the system has reused the old agent's process ID for the sleep process: the PID files contain
+	// that process's ID, but a different start time.
 	line := strconv.Itoa(other.Process.Pid) + " 00000000-0000-0000-0000-000000000000:12345\n"
 	for _, n := range []string{"pid", "child"} {
 		if err := os.WriteFile(filepath.Join(w.Data, "service", "fleet-agent."+n), []byte(line), 0o600); err != nil {

@@ -55,8 +55,10 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		line("After=network.target")
 	}
 	line("ConditionPathExists=!%s", specifiers(s.Latch))
-	// Every host that shares the home starts this unit. On a host of another architecture, the agent cannot run, so it
-	// cannot tell systemd to stop. systemd would restart it for ever. One of the two conditions must be true.
+	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
+	// run, so it cannot tell systemd to stop, and systemd would restart it forever. The unit therefore starts only if
+	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these two
+	// conditions is enough.
 	if arch := architectures[f.Arch]; arch != "" && s.Scope == sdk.ScopeUser {
 		line("ConditionArchitecture=|%s", arch)
 		line("ConditionPathExists=|!%s", specifiers(path.Join(path.Dir(s.Latch), place.SharedFile)))

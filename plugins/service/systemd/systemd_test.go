@@ -139,7 +139,7 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 	}
 }
 
-// TestSharedHomeStartsOnlyAgentsOfItsArchitecture lets systemd judge the conditions of the unit.
+// TestSharedHomeStartsOnlyAgentsOfItsArchitecture runs systemd-analyze to evaluate the unit's conditions.
 func TestSharedHomeStartsOnlyAgentsOfItsArchitecture(t *testing.T) {
 	if exec.Command("systemd-analyze", "condition", "ConditionPathExists=/").Run() != nil {
 		t.Skip("systemd-analyze cannot test conditions here")

@@ -65,7 +65,7 @@ func New(n int) (_ *Host, err error) {
 			h.Close()
 		}
 	}()
-	// The path of a UNIX socket must be short.
+	// Create the directory directly in /tmp, because the path of a UNIX socket must be short.
 	if h.dir, err = os.MkdirTemp("/tmp", "fc"); err != nil {
 		return nil, fmt.Errorf("cannot create a directory for sockets: %w", err)
 	}
