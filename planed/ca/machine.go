@@ -192,9 +192,9 @@ func (s *Server) Bundle() ([]byte, error) {
 			[]string{base64.StdEncoding.EncodeToString(c.Raw)}})
 		doc.Sequence = max(doc.Sequence, c.NotBefore.Unix())
 	}
-	// The sequence number must grow both when a root is added and when one is removed. Its upper bits hold the latest
-	// NotBefore of all roots, which grows when a new root is added. Its lowest three bits hold 7 minus the number of
-	// roots, which grows when a root is removed.
+	// The sequence number depends only on the roots, so that all replicas agree on it. Its upper bits hold the latest
+	// NotBefore, which grows when a new root is added. Its lowest three bits hold 7 minus the number of roots, which
+	// grows when the old root is removed. If the new root is removed instead, the number returns to its earlier value.
 	doc.Sequence = doc.Sequence*8 + max(0, 7-int64(len(doc.Keys)))
 	return json.Marshal(doc)
 }
