@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"fleet.example/fleet/contrib/programs"
 )
 
 // binaries is the directory of the tested programs: the real fleet and planed, and a fleet-host
@@ -66,12 +69,13 @@ func TestScripts(t *testing.T) {
 			"mode":    cmdMode,
 			"lines":   cmdLines,
 			"width":   cmdWidth,
+			"until":   cmdUntil,
 		},
 	})
 }
 
 // within is the time limit for one command in a script.
-const within = 30 * time.Second
+const within = 2 * time.Minute
 
 func do(ts *testscript.TestScript, neg bool, f func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
@@ -161,6 +165,20 @@ func cmdLink(ts *testscript.TestScript, neg bool, args []string) {
 // the machine.
 func cmdCheck(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error { return current(ts).check(ctx, args[0], ts.ReadFile(args[1])) })
+}
+
+// cmdUntil is the script command `until PATTERN PROGRAM [ARG…]`. It is like exec followed by stdout PATTERN, but
+// runs the program again until the output matches. It is for completion and the greeting, which omit an answer
+// that takes too long.
+func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
+	pattern, err := regexp.Compile("(?m)" + args[0])
+	ts.Check(err)
+	if !programs.Await(within, func() bool {
+		ts.Check(ts.Exec(args[1], args[2:]...))
+		return pattern.MatchString(ts.ReadFile("stdout"))
+	}) {
+		ts.Fatalf("no match for %#q found in stdout", args[0])
+	}
 }
 
 // cmdMode is the script command `mode FILE 0600`. It fails if the file has another mode.
