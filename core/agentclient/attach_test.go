@@ -73,20 +73,22 @@ func TestAttachGivesUpOnUselessConnections(t *testing.T) { // R34
 	for name, first := range map[string][]byte{"nothing": nil,
 		"attached": frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1"})} {
 		t.Run(name, func(t *testing.T) {
-			a, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
-				nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
-				if first != nil {
-					frame.NewReader(nc).Next() // read the Attach frame
-					nc.Write(first)
+			synctest.Test(t, func(t *testing.T) {
+				a, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
+					nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
+					if first != nil {
+						frame.NewReader(nc).Next() // read the Attach frame
+						nc.Write(first)
+					}
+				})
+				_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: time.Second})
+				if f := fault.Of(err); f == nil || f.Code != "connection_lost" {
+					t.Errorf("err = %v", err)
+				}
+				if n := a.connections(); n < 2 || n > 20 { // the client waits 50, 100, 200, 400 and 800 ms between its attempts
+					t.Errorf("%d connections in a second", n)
 				}
 			})
-			_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: time.Second})
-			if f := fault.Of(err); f == nil || f.Code != "connection_lost" {
-				t.Errorf("err = %v", err)
-			}
-			if n := a.connections(); n < 2 || n > 20 { // the client waits 50, 100, 200, 400 and 800 ms between its attempts
-				t.Errorf("%d connections in a second", n)
-			}
 		})
 	}
 }
@@ -217,11 +219,13 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 }
 
 func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
-	_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
-	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", Patience: 200 * time.Millisecond})
-	if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
-		t.Errorf("%q, %v", id, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
+		id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", Patience: 200 * time.Millisecond})
+		if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
+			t.Errorf("%q, %v", id, err)
+		}
+	})
 }
 
 func TestAttachBeyondOutputFails(t *testing.T) {

@@ -63,7 +63,11 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newFake(t)
-			out, errOut, exit := p.run(strings.Fields(line)...)
+			run := p.run
+			if strings.HasPrefix(name, "rotate-wait-many") { // one machine must finish before the timeout, and the others must not
+				run = p.runOnFakeClock
+			}
+			out, errOut, exit := run(strings.Fields(line)...)
 			for what, s := range map[string]string{"stdout": out, "stderr": errOut} {
 				if strings.Contains(s, "thesecret") && !(what == "stdout" && strings.HasSuffix(line, "--out -")) {
 					t.Errorf("a secret on %s: %s", what, s) // R1

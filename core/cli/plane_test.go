@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -310,6 +311,19 @@ func (p *fakePlane) auditLog(w http.ResponseWriter, r *http.Request) {
 func (p *fakePlane) run(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	return p.runWith("", args...)
+}
+
+// runOnFakeClock is like run, but no time passes during a request.
+func (p *fakePlane) runOnFakeClock(args ...string) (out, errOut string, exit int) {
+	p.t.Helper()
+	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
+	app := App(p.getenv, "1.2.3")
+	app.Signals = false // os/signal does not work inside synctest
+	var o, e bytes.Buffer
+	synctest.Test(p.t, func(*testing.T) {
+		exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.getenv})
+	})
+	return o.String(), e.String(), exit
 }
 
 func (p *fakePlane) runWith(stdin string, args ...string) (out, errOut string, exit int) {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -345,21 +346,23 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 // timeout(1) sends its signal to the process and then to its process group, so fleet gets the
 // signal twice.
 func TestSignalFromTimeoutCountsOnce(t *testing.T) {
-	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, far := attempt{socket: file(ends[0])}, file(ends[1])
-	defer syscall.Close(ends[1])
-	signals := make(chan os.Signal, 2)
-	signals <- syscall.SIGTERM
-	signals <- syscall.SIGTERM
-	close(signals)
-	a.relay(signals)
-	syscall.Close(ends[0])
-	if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrame(nil, Signal, 15)) {
-		t.Errorf("%q, %v", got, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, far := attempt{socket: file(ends[0])}, file(ends[1])
+		defer syscall.Close(ends[1])
+		signals := make(chan os.Signal, 2)
+		signals <- syscall.SIGTERM
+		signals <- syscall.SIGTERM
+		close(signals)
+		a.relay(signals)
+		syscall.Close(ends[0])
+		if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrame(nil, Signal, 15)) {
+			t.Errorf("%q, %v", got, err)
+		}
+	})
 }
 
 func TestSignalBeforeBeginEndsProcess(t *testing.T) {
