@@ -408,7 +408,7 @@ func TestProxyCommandEndIsReported(t *testing.T) {
 		"at once":                    "echo because >&2; exit 4",
 		"after a line":               "echo SSH-2.0-x; echo because >&2; exit 4",
 		"a while after its output":   "echo SSH-2.0-x; exec <&- >&-; sleep 1; echo because >&2; exit 4",
-		"a while after, and at once": "exec <&- >&-; sleep 0.5; echo because >&2; exit 4",
+		"a while after, and at once": "exec <&- >&-; sleep 0.1; echo because >&2; exit 4",
 		"when it was talked to":      "read line; echo because >&2; exit 4",
 		"in the middle of a line":    "printf SSH-2; echo because >&2; exit 4",
 	} {

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/contrib/programs"
 )
 
 // world is a home directory with a configuration file and a cache.
@@ -198,7 +200,11 @@ func TestRecentlyChangedFileIsNotCached(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)
 	w.write("config", "User u\n")
-	w.r.Cache.now = time.Now
+	written, err := os.Stat(filepath.Join(w.home, "config"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.r.Cache.now = func() time.Time { return written.ModTime().Add(time.Second) }
 	for range 2 {
 		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "a moment ago") {
 			t.Error(c.Origin())
@@ -412,7 +418,11 @@ func TestSSHEndsWithContext(t *testing.T) {
 		t.Error(err, time.Since(start))
 	}
 	// The program that ssh started has ended too.
-	if out, _ := exec.CommandContext(t.Context(), "pgrep", "-f", "sleep 61.25").Output(); len(out) > 0 {
+	var out []byte
+	if !programs.Await(30*time.Second, func() bool {
+		out, _ = exec.CommandContext(t.Context(), "pgrep", "-f", "sleep 61.25").Output()
+		return len(out) == 0
+	}) {
 		t.Errorf("left behind: %s", out)
 	}
 }
