@@ -121,7 +121,7 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 
 // withConn lends a connection to f, and rolls back an unfinished transaction.
 func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
-	wait, cancel := context.WithTimeout(ctx, answerFor)
+	wait, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
 	defer cancel()
 	pool, share := s.poolFor(ctx, m)
 	if share != nil {
@@ -139,12 +139,10 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		return failed(err)
 	}
 	defer c.Release()
-	if s.opts.patient {
-		m.limit, m.idle = max(m.limit, time.Minute), max(m.idle, time.Minute)
-	}
 	if m.limit == 0 { // ignore client disconnects, because cancelling a statement closes the database connection
 		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
 	}
+	m.limit, m.idle = s.opts.allow(m.limit), s.opts.allow(m.idle)
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
 	if f, ok := errors.AsType[*failure](err); ok && f.lost {
 		c.Hijack().PgConn().Conn().Close() // close it here, or the pool would wait for the server before freeing the slot

@@ -93,8 +93,9 @@ func TestHangingReplicaLosesItsLocks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := twoReplicas(t)
-			b := admit(t, s[0], 1)[0]
+			dsn := pgtest.NewDatabase(t).DSN()
+			b := admit(t, open(t, dsn, Options{Offline: true}), 1)[0]
+			s := [2]*Store{openWithTimeouts(t, dsn, Options{}), openWithTimeouts(t, dsn, Options{})}
 			err := s[0].locked(t.Context(), mode{begin: beginWrite, lock: true, once: true}, func(x *tx) error {
 				x.Machine(b.id)
 				hang(x)
@@ -137,14 +138,14 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 
 func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	dsn := pgtest.NewDatabase(t).DSN()
-	if _, err := Open(t.Context(), secret.Of(dsn), Options{}); !errors.Is(err, ErrEmpty) {
+	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.Is(err, ErrEmpty) {
 		t.Fatal(err)
 	}
 	together := func(more ...string) {
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
-				if s, err := Open(t.Context(), secret.Of(dsn), Options{Create: true, migrations: append(embedded(), more...)}); err != nil {
+				if s, err := Open(t.Context(), secret.Of(dsn), Options{Create: true, patient: true, migrations: append(embedded(), more...)}); err != nil {
 					t.Error(err)
 				} else {
 					s.Close()
@@ -161,7 +162,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	admit(t, old, 1)[0].want(t, open(t, dsn, Options{}), identity.Current)
 
 	together(adding, `UPDATE plane SET oldest = version`)
-	if _, err := Open(t.Context(), secret.Of(dsn), Options{}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
+	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
 		t.Errorf("a planed that is too old starts: %v", err)
 	}
 	if _, err := b.check(old, time.Now()); !unavailable(err) {

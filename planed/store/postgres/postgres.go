@@ -48,9 +48,17 @@ type Options struct {
 	Dir    string           // for temporary files; "" means the system's temporary directory
 	Now    func() time.Time // nil means time.Now; several goroutines call it
 
-	patient    bool          // allow a minute for each statement, and between two statements
+	patient    bool          // allow a minute for a connection, for each statement, and between two statements
 	gatherFor  time.Duration // 0 means 20 ms
 	migrations []string      // nil means the embedded ones
+}
+
+// allow returns the timeout to use in place of d.
+func (o *Options) allow(d time.Duration) time.Duration {
+	if o.patient {
+		return max(d, time.Minute)
+	}
+	return d
 }
 
 // Store is a store.Store in a PostgreSQL database.
@@ -96,8 +104,8 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
 		c.MaxConns = 8
 	}
-	c.PingTimeout = connectFor
-	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, connectFor)
+	c.PingTimeout = opts.allow(connectFor)
+	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.allow(connectFor))
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.validate
 	sized := func(n int32) *pgxpool.Pool {

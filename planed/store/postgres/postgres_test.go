@@ -20,7 +20,14 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// open opens a store with long timeouts, so that a slow computer causes no errors.
 func open(t testing.TB, dsn string, o Options) *Store {
+	t.Helper()
+	o.patient = true
+	return openWithTimeouts(t, dsn, o)
+}
+
+func openWithTimeouts(t testing.TB, dsn string, o Options) *Store {
 	t.Helper()
 	o.Create, o.gatherFor = true, cmp.Or(o.gatherFor, time.Millisecond)
 	s, err := Open(t.Context(), secret.Of(dsn), o)
@@ -36,7 +43,7 @@ type fixture struct {
 }
 
 func (f fixture) Open(t *testing.T) store.Store {
-	return open(t, f.db.DSN()+"&search_path="+f.schema, Options{patient: true, Now: func() time.Time { return storetest.Base }})
+	return open(t, f.db.DSN()+"&search_path="+f.schema, Options{Now: func() time.Time { return storetest.Base }})
 }
 
 // Crash disconnects the replica without a flush, then kills and restarts the PostgreSQL server. In the model test, it
