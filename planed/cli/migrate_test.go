@@ -37,6 +37,16 @@ func (p *plane) migrate(direction, dsnFile string) (stdout string) {
 	before := starts()
 	stdout = wantExit(p.t, 0, "The store is in", "migrate", direction, p.dir, "--postgres-dsn-file", dsnFile)
 	p.until("the plane serves again", func() bool { return starts() > before })
+	// That start can also be a late one after an earlier migration. A paused plane answers 503.
+	c := p.machineHTTP()
+	p.until("the plane is healthy", func() bool {
+		resp, err := c.Get(p.url + wire.PathHealthz)
+		if err != nil {
+			return false
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
+	})
 	return stdout
 }
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/programs"
 	"fleet.example/fleet/planed/ca"
 )
 
@@ -26,20 +27,15 @@ func TestServeNotifiesSystemd(t *testing.T) {
 	defer c.Close()
 	t.Setenv("NOTIFY_SOCKET", socket)
 	t.Setenv("WATCHDOG_USEC", "300000")
+	// Read all the time, as systemd does. The socket holds only ten messages, and then blocks the plane.
+	var heard programs.Output
+	go io.Copy(&heard, c) // ends when c is closed
 	p := newPlane(t)
+	seen := 0
 	expect := func(want string) {
 		t.Helper()
-		c.SetReadDeadline(time.Now().Add(2 * time.Minute))
-		b := make([]byte, 100)
-		for {
-			n, err := c.Read(b)
-			if err != nil {
-				t.Fatalf("no %s: %v", want, err)
-			}
-			if string(b[:n]) == want {
-				return
-			}
-		}
+		p.until("systemd gets "+want, func() bool { return strings.Contains(heard.String()[seen:], want) })
+		seen += strings.Index(heard.String()[seen:], want)
 	}
 	expect("READY=1")
 	expect("WATCHDOG=1")

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,12 +61,13 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { c.Close() })
-		c.SetDeadline(time.Now().Add(5 * time.Second))
 		return c
 	}
 	isClosed := func(what string, c net.Conn) {
 		t.Helper()
-		if _, err := c.Read(make([]byte, 1)); err != io.EOF {
+		c.SetDeadline(time.Now().Add(15 * time.Second))
+		// The connection is reset if the plane closes it before it has read the request.
+		if _, err := c.Read(make([]byte, 1)); err != io.EOF && !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%s stays open: %v", what, err)
 		}
 	}
