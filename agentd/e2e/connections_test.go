@@ -1,13 +1,16 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
 )
 
 // cuttingDialer connects to the agent. It cuts the first len(cuts) connections, each after the
@@ -65,16 +68,16 @@ func (b *breakingDialer) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil || len(b.after) == 0 {
 		return conn, err
 	}
-	c := &brokenConn{Conn: conn, left: b.after[0], then: b.then}
+	c := &brokenConn{Conn: conn, left: b.after[0], dialer: b}
 	b.after = b.after[1:]
 	return c, nil
 }
 
 type brokenConn struct {
 	net.Conn
-	mu   sync.Mutex
-	left int
-	then func()
+	mu     sync.Mutex
+	left   int
+	dialer *breakingDialer
 }
 
 func (c *brokenConn) spend(n int) error {
@@ -83,8 +86,8 @@ func (c *brokenConn) spend(n int) error {
 	if c.left > 0 {
 		if c.left -= n; c.left <= 0 {
 			c.Conn.Close()
-			if c.then != nil {
-				c.then()
+			if c.dialer.then != nil {
+				c.dialer.then()
 			}
 		}
 	}
@@ -103,6 +106,14 @@ func (c *brokenConn) Read(p []byte) (int, error) {
 }
 
 func (c *brokenConn) Write(p []byte) (int, error) {
+	// A copy measures the round-trip time with this request, and opens more connections if the computer is busy.
+	// They would use up all breaks before any block is stored. Refuse the request, and break the next connection.
+	if bytes.HasPrefix(p, []byte("GET "+wire.PathIdentity)) {
+		c.dialer.mu.Lock()
+		defer c.dialer.mu.Unlock()
+		c.dialer.after = slices.Insert(c.dialer.after, 0, c.left)
+		return 0, errors.New("request refused by the test")
+	}
 	if err := c.spend(len(p)); err != nil {
 		return 0, err
 	}
