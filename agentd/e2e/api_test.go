@@ -182,6 +182,7 @@ func TestLogsCanBeReadAndFollowed(t *testing.T) {
 		}
 	}
 	go func() { done <- c.FollowLogs(fctx, 1000, notice, got) }()
+	m.waitFor("the first lines", func() bool { return got.String() != "" }) // FollowLogs does not repeat its first request
 	for what, do := range map[string]func(){
 		"drained":   func() { c.Drain(ctx(t)); c.Undrain(ctx(t)) },
 		"restarted": func() { c.Restart(ctx(t)) },

@@ -195,6 +195,7 @@ func TestSessionCommands(t *testing.T) { // R34
 	if exit != 0 || !strings.HasPrefix(id, "s_") {
 		t.Fatal(exit, out, errOut)
 	}
+	m.waitForOutput(id, "one\n")
 	m.fleet("", "workspace", "create", "box", "task")
 	m.fleet("", "exec", "box", "-w", "task", "--", "echo", "ended")
 	if out, _, exit = m.fleet("", "sessions", "box"); exit != 0 || !strings.Contains(out, " task       echo ended\n") {

@@ -331,18 +331,18 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 	}
 	m.waitForStatus("the same port", func(s wire.AgentStatus) bool { return s.Listen == port })
 	// The restarts must not leak file descriptors.
-	fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.cmd.Process.Pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-	listening := 0
-	for _, f := range fds {
-		to, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", m.cmd.Process.Pid, f.Name()))
-		if strings.HasPrefix(to, "socket:") {
-			listening++
+	m.waitFor("at most 12 open sockets", func() bool {
+		fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.cmd.Process.Pid))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if listening > 12 {
-		t.Errorf("%d sockets are open after four restarts", listening)
-	}
+		sockets := 0
+		for _, f := range fds {
+			to, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", m.cmd.Process.Pid, f.Name()))
+			if strings.HasPrefix(to, "socket:") {
+				sockets++
+			}
+		}
+		return sockets <= 12
+	})
 }

@@ -227,6 +227,15 @@ func (m *machine) waitFor(what string, ok func() bool) {
 	}
 }
 
+// waitForOutput waits until a session has stored the given text.
+func (m *machine) waitForOutput(session, text string) {
+	m.t.Helper()
+	m.waitFor("output", func() bool {
+		b, _ := os.ReadFile(m.data + "/sessions/" + session + "/spool/0000000000000000.out")
+		return bytes.Contains(b, []byte(text))
+	})
+}
+
 func (m *machine) status() wire.AgentStatus {
 	m.t.Helper()
 	var s wire.AgentStatus

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -122,7 +123,7 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 		before = id
 		m.waitFor("an idle session host", func() bool {
 			one, err := c.Session(ctx(t), before)
-			return err == nil && one.State == wire.SessionExited && len(m.sessionHosts()) > 0
+			return err == nil && one.State == wire.SessionExited && shim.StateOf(m.data+"/sessions/"+before) == shim.Gone && len(m.sessionHosts()) > 0
 		})
 	}
 	if len(seen) > 4 {

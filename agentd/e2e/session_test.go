@@ -263,10 +263,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.waitFor("output", func() bool {
-		b, _ := os.ReadFile(m.data + "/sessions/" + s.ID + "/spool/0000000000000000.out")
-		return bytes.Contains(b, []byte("begun"))
-	})
+	m.waitForOutput(s.ID, "begun")
 	m.killSessionHosts()
 	m.waitFor("the session to be gone", func() bool {
 		one, err := c.Session(ctx(t), s.ID)

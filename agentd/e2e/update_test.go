@@ -158,7 +158,13 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 	for digit, program := range map[string]string{"d": "#!/bin/sh\nexit 1\n", "e": "not an executable format", "f": "#!/bin/sh\nexec sleep 1000\n"} {
 		id := m.addVersion(digit, program)
 		before := m.status()
-		if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 1}); err != nil {
+		// Only the version that hangs reaches its time limit. For the others, a short limit could end just after
+		// the old version has started, and the overseer would then restart agentd during the next update.
+		req := wire.UpdateRequest{Artifact: id}
+		if digit == "f" {
+			req.WithinS = 1
+		}
+		if _, err := m.client().Update(ctx(t), req); err != nil {
 			t.Fatal(err)
 		}
 		if digit != "e" {
@@ -168,6 +174,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 		m.waitForStatus("the former version", func(s wire.AgentStatus) bool {
 			return s.Artifact == before.Artifact && s.StartedAt != nil && s.StartedAt.After(before.StartedAt.Time)
 		})
+		m.waitFor("the overseer's decision", func() bool { return strings.Contains(read(t, m.data+"/log/agentd.log"), "left="+id[:12]) })
 		if to, _ := os.Readlink(m.data + "/current"); to != "v" {
 			t.Errorf("current is %q", to)
 		}
