@@ -220,10 +220,11 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 		h.attached(frame.AttachRequest{From: -1}).Close()
 	}
 	h.waitFor("no client is left", func() bool { return h.clients() == 0 })
+	last := h.attached(frame.AttachRequest{}) // before the signal, because an ended session waits for no new client
 	if kind, p := h.ask(frame.Signal, "TERM"); kind != frame.Done {
 		t.Fatalf("%c %s", kind, p)
 	}
-	if _, exit := h.attached(frame.AttachRequest{}).followed(t); exit.Signal != "TERM" || exit.Code != 143 {
+	if _, exit := last.followed(t); exit.Signal != "TERM" || exit.Code != 143 {
 		t.Errorf("%+v", exit)
 	}
 	h.waitUntilIdle()
@@ -351,8 +352,12 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 // A background job keeps the terminal open after the shell has ended.
 func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
-		"sh", "-c", `trap "" HUP; sleep 1000 & echo "job $!."; exit 3`)
-	out, exit := h.attached(frame.AttachRequest{Writer: "w", Client: "w"}).followed(t)
+		"sh", "-c", `trap "" HUP; read x; sleep 1000 & echo "job $!."; exit 3`)
+	c := h.attached(frame.AttachRequest{Writer: "w", Client: "w"})
+	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
+		t.Fatal(err)
+	}
+	out, exit := c.followed(t)
 	if exit.Code != 3 {
 		t.Errorf("%+v", exit)
 	}
@@ -423,8 +428,20 @@ func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
 	// prints nothing, so the test also accepts empty output.
 	child := `trap 'while kill -0 $PPID; do sleep 0.01; done; echo cleaned; exit' TERM; printf "began "; sleep 1000 & wait`
 	h := startSession(t, func(c *shim.Config) { c.TimeoutS = 1 }, "sh", "-c", `sh -c "$0" 2>/dev/null; exit 0`, child)
-	out, exit := h.attached(frame.AttachRequest{}).followed(t)
-	if got := string(out); got != "began cleaned\n" && got != "" || exit.Signal != "TERM" {
+	// The session can end before a client attaches, so the test reads the stored output.
+	h.waitUntilIdle()
+	near, far := net.Pipe()
+	defer near.Close()
+	go func() { // this goroutine ends when the connection is closed
+		defer far.Close()
+		shim.Replay(far, frame.NewReader(far), h.cfg.ID, h.cfg.Dir)
+	}()
+	near.SetDeadline(time.Now().Add(patience))
+	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})); err != nil {
+		t.Fatal(err)
+	}
+	out, exit := client{near, frame.NewReader(near)}.followed(t)
+	if got := string(out); got != "began cleaned\n" && got != "cleaned\n" && got != "" || exit.Signal != "TERM" {
 		t.Errorf("got %q, %+v", out, exit)
 	}
 }
