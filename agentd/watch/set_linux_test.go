@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/programs"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -23,8 +24,25 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 	s := newSet(t)
 	f := startWatch(t, s, Target{Path: dir, Initial: true})
 	w := f.r.watch
-	const more = maxUnsent/lineCost + maxQueue/noticeCost + 1<<15 // more changes than fit into all queues
-	for range more / 2 {                                          // alternate between two files, because the kernel merges repeated changes of one file
+	// First fill the reader's queue, in steps that fit into the kernel's queue. If the kernel's queue overflowed
+	// earlier, the overflow would have another reason.
+	const step = 4000
+	for sent, full := 0, false; !full; {
+		for range step / 2 {
+			must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
+		}
+		sent += step
+		if !programs.Await(patience, func() bool {
+			w.events.mu.Lock()
+			defer w.events.mu.Unlock()
+			full = w.events.unsent >= maxUnsent
+			return full || len(w.events.lines) >= sent
+		}) {
+			t.Fatal("the changes are not reported")
+		}
+	}
+	const more = maxQueue/noticeCost + 1<<15 // more changes than fit into all queues
+	for range more / 2 {                     // alternate between two files, because the kernel merges repeated changes of one file
 		must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
 	}
 	w.events.mu.Lock()
