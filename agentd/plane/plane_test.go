@@ -16,6 +16,7 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -93,17 +94,16 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 }
 
 func TestNetworkErrorsNameThePlane(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Close() // the port refuses connections now
 	_, doc := fakeplane.Start(t)
-	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
+	c, err := New(credential.Plane{URL: "https://" + addr, RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "cannot reach the plane at " + l.Addr().String() + ": connection refused"
+	want := "cannot reach the plane at " + addr + ": connection refused"
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
