@@ -217,9 +217,18 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 	if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "exit status 3") || !strings.HasSuffix(err.Error(), "the reason") || len(err.Error()) > 2*maxTail {
 		t.Errorf("%v", err)
 	}
-	w.create(wire.WorkspaceRequest{Name: "slow", Prepare: "echo waiting; sleep 1000 & sleep 1000", TimeoutS: 3})
-	if err := w.enter("slow"); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "timeout") || !strings.Contains(err.Error(), "waiting") {
-		t.Errorf("%v", err)
+	// On a busy computer, a short time limit can end before the script has printed its line.
+	for limit, printed := 0.5, false; !printed; limit *= 4 {
+		if limit > 60 {
+			t.Fatal("the script does not start")
+		}
+		ws := w.create(wire.WorkspaceRequest{Name: "slow", Prepare: "echo waiting; echo >printed; sleep 1000 & sleep 1000", TimeoutS: limit})
+		err := w.enter("slow")
+		_, missing := os.Stat(filepath.Join(ws.Path, "printed"))
+		printed = missing == nil
+		if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "timeout") || printed && !strings.Contains(err.Error(), "waiting") {
+			t.Fatalf("%v", err)
+		}
 	}
 	// A background process of the script neither delays the start nor makes it fail.
 	w.create(wire.WorkspaceRequest{Name: "behind", Prepare: "sleep 1000 & echo $! >pid"})
