@@ -2,6 +2,7 @@ package proxycommand
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 type program struct {
 	command string
 	cmd     *exec.Cmd
+	endTime time.Duration
 	tried   chan struct{} // closed when cmd.Start has returned
 	exited  chan struct{} // closed after the program has ended
 	state   error         // how the program ended; valid after `exited` is closed
@@ -58,7 +60,8 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = theirs, theirs, errW
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
 	dieWithParent(cmd.SysProcAttr)
-	p := &program{command: proxy.Command, cmd: cmd, tried: make(chan struct{}), exited: make(chan struct{}), said: make(chan struct{})}
+	p := &program{command: proxy.Command, cmd: cmd, endTime: cmp.Or(t.endTime, endTime),
+		tried: make(chan struct{}), exited: make(chan struct{}), said: make(chan struct{})}
 	if !t.add(p) {
 		ours.Close()
 		errR.Close()
@@ -190,7 +193,7 @@ func (p *program) after(f func(how string)) {
 		hung := p.hung
 		p.mu.Unlock()
 		if !hung {
-			timer := time.NewTimer(endTime)
+			timer := time.NewTimer(p.endTime)
 			defer timer.Stop()
 			f(p.ended(timer.C))
 		}
@@ -227,7 +230,7 @@ func (p *program) explain(ctx context.Context, err error) error {
 	}
 	// Wait a moment for the program to end, because its exit status explains the failure
 	// better than err.
-	timer := time.NewTimer(endTime)
+	timer := time.NewTimer(p.endTime)
 	defer timer.Stop()
 	var words string
 	select {

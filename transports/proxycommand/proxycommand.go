@@ -12,6 +12,7 @@
 package proxycommand
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,9 @@ const (
 
 // Transport is the proxycommand transport. The zero value is ready to use.
 type Transport struct {
+	// Tests set these fields to replace the constants of the same names.
+	silence, endTime time.Duration
+
 	mu      sync.Mutex
 	closed  bool
 	running map[*program]bool
@@ -70,7 +74,7 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 		t.end(p)
 		return nil, err
 	}
-	wait := silence
+	wait := cmp.Or(t.silence, silence)
 	if timeout > 0 {
 		wait = min(wait, timeout)
 	}
