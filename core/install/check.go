@@ -182,7 +182,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	row, err := r.Plane.Machine(ctx, r.admitted.Machine)
+	row, err := r.awaitPresent(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -206,6 +206,25 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 	l := r.newLink(row, r.version)
 	l.Audience = id.OrderAudience
 	return false, detail, r.Links.SaveLink(ctx, l)
+}
+
+// presentWithin limits the wait for a check that is late.
+const presentWithin = 15 * time.Second
+
+// awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check,
+// awaitPresent waits for the next check, and returns the last record if none comes.
+func (r *run) awaitPresent(ctx context.Context) (wire.Machine, error) {
+	for end := time.Now().Add(presentWithin); ; {
+		row, err := r.Plane.Machine(ctx, r.admitted.Machine)
+		if err != nil || row.Presence != wire.Absent || time.Now().After(end) {
+			return row, err
+		}
+		select {
+		case <-ctx.Done():
+			return row, ctx.Err()
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
 }
 
 // learnAddress saves, on the workstation, the address that identifies this machine in signed orders.

@@ -1,0 +1,34 @@
+package install
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// latePlane reports a machine as absent until its next check.
+type latePlane struct {
+	Plane
+	check time.Time
+}
+
+func (p latePlane) Machine(context.Context, string) (wire.Machine, error) {
+	if time.Now().Before(p.check) {
+		return wire.Machine{Presence: wire.Absent}, nil
+	}
+	return wire.Machine{Presence: wire.Present}, nil
+}
+
+func TestInstallWaitsForLateCheck(t *testing.T) { // R5
+	synctest.Test(t, func(t *testing.T) {
+		for late, want := range map[time.Duration]string{0: wire.Present, 5 * time.Second: wire.Present, time.Minute: wire.Absent} {
+			r := &run{Env: &Env{Plane: latePlane{check: time.Now().Add(late)}}}
+			if row, err := r.awaitPresent(t.Context()); err != nil || row.Presence != want {
+				t.Errorf("a check that is %v late: got %s, %v, want %s", late, row.Presence, err, want)
+			}
+		}
+	})
+}
