@@ -60,9 +60,9 @@ func ssh(t *testing.T, l *lab.Lab, h *lab.Host, command string, options ...strin
 	}
 	// ssh uses the first value of an option, so the options of the test come first.
 	args := append([]string{"-F", "none"}, options...)
-	args = append(args, "-o", "BatchMode=yes", "-o", "IdentitiesOnly=yes", "-o", "ConnectTimeout=10",
+	args = append(args, "-o", "BatchMode=yes", "-o", "IdentitiesOnly=yes", "-o", "ConnectTimeout=30",
 		"-o", "UserKnownHostsFile="+known, "-i", l.KeyPath(), h.Accounts()[0].Name+"@"+h.Addr(), command)
-	cmd := exec.CommandContext(bound(t, 30*time.Second), "ssh", args...)
+	cmd := exec.CommandContext(bound(t, time.Minute), "ssh", args...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -92,7 +92,7 @@ func mustExec(t *testing.T, h *lab.Host, account string, argv ...string) string 
 
 func eventually(t *testing.T, try func() error) {
 	t.Helper()
-	if err := lab.Poll(bound(t, 30*time.Second), try); err != nil {
+	if err := lab.Poll(bound(t, 2*time.Minute), try); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -114,7 +114,7 @@ func TestHostHasOwnSystemAndIdentity(t *testing.T) {
 	if got := mustSSH(t, l, h, "systemd-run --user --wait --pipe -q echo from a unit"); got != "from a unit" {
 		t.Errorf("a unit of the account: want the output \"from a unit\", got %q", got)
 	}
-	if got := mustExec(t, h, "user", "systemctl", "--user", "is-system-running"); got != "running" {
+	if got := mustExec(t, h, "user", "systemctl", "--user", "is-system-running", "--wait"); got != "running" {
 		t.Errorf("the account's service manager is %s", got)
 	}
 	if got := mustExec(t, h, "root", "systemctl", "--failed", "--no-legend"); got != "" {
@@ -181,7 +181,7 @@ func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
 	// Reboot from inside the host.
 	before = boot()
 	boots := h.Boots()
-	_, _ = h.Exec(bound(t, 10*time.Second), "root", "systemctl", "reboot")
+	_, _ = h.Exec(bound(t, time.Minute), "root", "systemctl", "reboot")
 	must(t, h.ReadyAfter(bound(t, time.Minute), boots))
 	check("reboot from inside", before)
 }

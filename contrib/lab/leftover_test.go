@@ -22,8 +22,8 @@ import (
 func itoa(n int) string { return strconv.Itoa(n) }
 
 // traces lists what is left of a lab: mounts, namespaces, cgroups, links, processes and files.
-// The last argument is the result of labDir() from the time when the lab was running.
-func traces(t *testing.T, id int, was os.FileInfo) []string {
+// The last argument is the result of labToken() from the time when the lab was running.
+func traces(t *testing.T, id int, was string) []string {
 	t.Helper()
 	var out []string
 	dir := fmt.Sprintf("/run/fleet-lab/%d", id)
@@ -59,18 +59,19 @@ func traces(t *testing.T, id int, was os.FileInfo) []string {
 			out = append(out, "process "+itoa(pid)+" "+strings.ReplaceAll(string(cmdline), "\x00", " "))
 		}
 	}
-	if now, err := os.Lstat(dir); err == nil && !os.SameFile(was, now) {
+	if now, err := os.ReadFile(dir + "/token"); err == nil && string(now) != was {
 		return nil // another lab uses this number now, so all traces belong to that lab
 	}
 	return out
 }
 
-// labDir returns the directory of a running lab.
-func labDir(t *testing.T, id int) os.FileInfo {
+// labToken returns the token of a running lab. A later lab can get the same number and the same inode, but not the
+// same token.
+func labToken(t *testing.T, id int) string {
 	t.Helper()
-	dir, err := os.Lstat(fmt.Sprintf("/run/fleet-lab/%d", id))
+	token, err := os.ReadFile(fmt.Sprintf("/run/fleet-lab/%d/token", id))
 	must(t, err)
-	return dir
+	return string(token)
 }
 
 // machineState returns the state of this machine that a lab must restore.
@@ -131,7 +132,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 	newHost(t, l, lab.HostSpec{Name: "two", Hidden: true, From: []string{"one"}})
 	mustSSH(t, l, h, "systemd-run --user -q sleep 3600")
 	must(t, h.Suspend()) // a frozen process is the hardest to kill
-	was := labDir(t, l.ID())
+	was := labToken(t, l.ID())
 	if seen := traces(t, l.ID(), was); len(seen) < 5 {
 		t.Fatalf("the test does not see the lab: %q", seen)
 	}
@@ -169,8 +170,8 @@ func TestOwner(t *testing.T) {
 
 // killedOwner starts a lab in another process, calls before() with the PID of that process, and
 // then kills the process. It returns the lab's number, the PID of the host's init and the lab's
-// directory.
-func killedOwner(t *testing.T, before func(owner int)) (id, init int, was os.FileInfo) {
+// token.
+func killedOwner(t *testing.T, before func(owner int)) (id, init int, was string) {
 	t.Helper()
 	lab.Need(t)
 	up := filepath.Join(t.TempDir(), "up")
@@ -184,7 +185,7 @@ func killedOwner(t *testing.T, before func(owner int)) (id, init int, was os.Fil
 		}
 		return err
 	})
-	was = labDir(t, id)
+	was = labToken(t, id)
 	before(owner.Process.Pid)
 	must(t, owner.Process.Kill())
 	_ = owner.Wait()
@@ -249,7 +250,7 @@ func TestTwoLabsCanRunAtOnce(t *testing.T) {
 	}
 	ha := newHost(t, a, lab.HostSpec{Name: "same"})
 	hb := newHost(t, b, lab.HostSpec{Name: "same"})
-	was := labDir(t, a.ID())
+	was := labToken(t, a.ID())
 	must(t, a.Close())
 	mustSSH(t, b, hb, "true")
 	if left := traces(t, a.ID(), was); len(left) > 0 {

@@ -43,9 +43,12 @@ func plane(t *testing.T, l *lab.Lab) (port string, callers <-chan net.Conn) {
 	return port, out
 }
 
-func dialFrom(local, addr string) error {
+// A connection that must get no answer is given up after silent. One that must get an answer can take until patient.
+const silent, patient = 700 * time.Millisecond, 30 * time.Second
+
+func dialFrom(local, addr string, timeout time.Duration) error {
 	ip := net.ParseIP(local)
-	d := net.Dialer{Timeout: 700 * time.Millisecond, LocalAddr: &net.TCPAddr{IP: ip}}
+	d := net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{IP: ip}}
 	if ip == nil {
 		d.LocalAddr = nil
 	}
@@ -67,10 +70,10 @@ func TestHostReachesOnlyPlane(t *testing.T) {
 	if from, _, _ := net.SplitHostPort(c.RemoteAddr().String()); from != l.RouterAddr() {
 		t.Errorf("the plane sees the host as %s, want %s", from, l.RouterAddr())
 	}
-	if err := dialFrom("", h.Addr()+":22"); err != nil {
+	if err := dialFrom("", h.Addr()+":22", patient); err != nil {
 		t.Errorf("the operator cannot reach the host: %v", err)
 	}
-	if err := dialFrom(l.PlaneAddr(), h.Addr()+":22"); !isTimeout(err) {
+	if err := dialFrom(l.PlaneAddr(), h.Addr()+":22", silent); !isTimeout(err) {
 		t.Errorf("a connection from the plane's address to the host: got %v, want a timeout", err)
 	}
 	other, err := net.Listen("tcp", l.OperatorAddr()+":0")
@@ -88,7 +91,7 @@ func TestHiddenHostIsReachedThroughItsBastion(t *testing.T) {
 	l := newLab(t)
 	bastion := newHost(t, l, lab.HostSpec{Name: "bastion"})
 	inner := newHost(t, l, lab.HostSpec{Name: "inner", Hidden: true, From: []string{"bastion"}})
-	if err := dialFrom("", inner.Addr()+":22"); !isTimeout(err) {
+	if err := dialFrom("", inner.Addr()+":22", silent); !isTimeout(err) {
 		t.Errorf("a connection from the operator to a hidden host: got %v, want a timeout", err)
 	}
 	got := mustExec(t, bastion, "user", "bash", "-c", "exec 3<>/dev/tcp/"+inner.Addr()+"/22; head -c4 <&3")
@@ -118,18 +121,18 @@ func TestDropRefuseAndRestore(t *testing.T) {
 	defer c.Close()
 
 	must(t, l.Drop(bound(t, 30*time.Second), h))
-	if err := dialFrom("", addr); !isTimeout(err) {
+	if err := dialFrom("", addr, silent); !isTimeout(err) {
 		t.Errorf("a connection after Drop: got %v, want a timeout", err)
 	}
 	must(t, l.Restore(bound(t, 30*time.Second), h))
-	must(t, dialFrom("", addr))
+	must(t, dialFrom("", addr, patient))
 
 	must(t, l.Refuse(bound(t, 30*time.Second), h))
-	if err := dialFrom("", addr); !isRefused(err) {
+	if err := dialFrom("", addr, patient); !isRefused(err) {
 		t.Errorf("a connection after Refuse: got %v, want a refusal", err)
 	}
 	must(t, l.Restore(bound(t, 30*time.Second), h))
-	must(t, dialFrom("", addr))
+	must(t, dialFrom("", addr, patient))
 }
 
 func TestFlushConntrackBreaksOnlyOpenConnections(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -51,7 +52,18 @@ func TestLabCanBeStartedUsedAndStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := strconv.Itoa(r.ID)
+	// As soon as this lab is down, the lab of another test can get its number and its addresses.
+	listed := func() bool {
+		labs, err := lab.List()
+		if err != nil {
+			t.Error(err)
+		}
+		return slices.ContainsFunc(labs, func(l lab.Record) bool { return l.ID == r.ID && l.Owner == r.Owner })
+	}
 	t.Cleanup(func() {
+		if !listed() {
+			return
+		}
 		if status, _, stderr := run("down", id); status != 0 && !strings.Contains(stderr, "no lab") {
 			t.Errorf("down: %s", stderr)
 		}
@@ -72,7 +84,7 @@ func TestLabCanBeStartedUsedAndStopped(t *testing.T) {
 	if status, _, stderr := run("down", id); status != 0 {
 		t.Errorf("down: exit %d: %s", status, stderr)
 	}
-	if _, stdout, _ := run("ls"); strings.Contains(stdout, addr) {
-		t.Errorf("lab ls still lists a stopped lab: %s", stdout)
+	if listed() {
+		t.Error("the stopped lab is still listed")
 	}
 }

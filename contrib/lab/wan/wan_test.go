@@ -221,10 +221,11 @@ func TestCloseEndsOpenConnections(t *testing.T) {
 	x := start(t, echo(t), wan.Profile{Delay: time.Millisecond})
 	c := dial(t, x.Addr())
 	roundTrip(t, c, "hello")
-	if x.Open() != 1 || x.Forwarded(wan.Up) != 5 {
-		t.Errorf("want 1 open connection and 5 bytes, got %d and %d", x.Open(), x.Forwarded(wan.Up))
+	open := x.Open()
+	x.Close() // the proxy counts bytes after it has sent them, and Close waits for that
+	if open != 1 || x.Forwarded(wan.Up) != 5 {
+		t.Errorf("want 1 open connection and 5 bytes, got %d and %d", open, x.Forwarded(wan.Up))
 	}
-	x.Close()
 	if _, err := c.Read(make([]byte, 1)); err == nil {
 		t.Error("the connection still works after Close")
 	}
