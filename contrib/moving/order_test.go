@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/programs"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/order"
@@ -67,21 +68,21 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 
 // withoutBlockers copies agentd from dir, adds probes that find nothing, and returns the path of the copy.
 func withoutBlockers(t testing.TB, dir string) string {
-	programs := t.TempDir()
+	copies := t.TempDir()
 	for _, name := range []string{"agentd", "agentd-shim"} {
 		b, err := os.ReadFile(filepath.Join(dir, name))
 		if err == nil {
-			err = os.WriteFile(filepath.Join(programs, name), b, 0o700)
+			err = programs.WriteExecutable(filepath.Join(copies, name), b)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	probes := "#!/bin/sh\necho '{\"schema\":\"" + wire.SchemaFindings + "\",\"probes\":[]}'\n"
-	if err := os.WriteFile(filepath.Join(programs, "agentd-probes"), []byte(probes), 0o700); err != nil {
+	if err := programs.WriteExecutable(filepath.Join(copies, "agentd-probes"), []byte(probes)); err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(programs, "agentd")
+	return filepath.Join(copies, "agentd")
 }
 
 // agentForOrders starts a machine that accepts the person's orders.

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 )
 
@@ -59,6 +60,14 @@ func Plugins(dir string) error {
 		return fmt.Errorf("cannot lock plugins: %w: %s", err, out)
 	}
 	return nil
+}
+
+// WriteExecutable writes a program. No goroutine forks meanwhile, because the child would inherit the open file,
+// and running the program could then fail with ETXTBSY.
+func WriteExecutable(path string, code []byte) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(path, code, 0o755)
 }
 
 // Output collects a program's output. It can be read while the program writes.

@@ -54,7 +54,7 @@ func CountSSH(t testing.TB) (environ []string, starts func() []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(program, code, 0o755); err != nil {
+	if err := WriteExecutable(program, code); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(log, nil, 0o600); err != nil {
