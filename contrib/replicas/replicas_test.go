@@ -115,7 +115,7 @@ func TestWrongSetupIsExplained(t *testing.T) {
 	w.write(c.dir+".dsn", pgtest.NewDatabase(t).DSN())
 	w.fails("holds no plane", c.args()...)
 	w.must("planed", "init", "--data", w.dir+"/other", "--url", w.url, "--owner", "ola")
-	w.must("planed", "migrate", "--from", w.dir+"/other", "--postgres-dsn-file", c.dir+".dsn")
+	w.migrate(w.dir+"/other", c.dir+".dsn")
 	w.fails("another plane", c.args()...)
 	w.write(c.dir+".dsn", dsn)
 

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/contrib/pgtest"
 	"fleet.example/fleet/contrib/port"
 	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/swarm"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/admin"
 )
@@ -110,7 +111,7 @@ func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 	w.ok(json.Unmarshal([]byte(w.must("planed", "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")), &plane))
 	w.pin = plane.CAPin
 	w.must("planed", "gate", "new", w.a.dir+"/gate")
-	w.must("planed", "migrate", "--from", w.a.dir, "--postgres-dsn-file", w.a.dir+".dsn")
+	w.migrate(w.a.dir, w.a.dir+".dsn")
 	w.a.start()
 	for _, r := range w.all[1:] {
 		w.ok(os.Mkdir(r.dir, 0o700))
@@ -121,6 +122,15 @@ func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 	}
 	w.owner = w.newPerson("dana", strings.TrimSpace(read(plane.InviteFile)))
 	return w
+}
+
+// migrate moves a plane to its database, which can miss a deadline on a busy computer.
+func (w *world) migrate(dir, dsnFile string) {
+	w.t.Helper()
+	w.ok(swarm.Retry(w.t.Context(), func() error {
+		_, err := w.run("planed", "migrate", "--from", dir, "--postgres-dsn-file", dsnFile)
+		return err
+	}))
 }
 
 func (w *world) sql(statements string) string {

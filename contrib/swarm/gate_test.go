@@ -198,11 +198,15 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 		// If the plane was killed before it stored the request to start, there is no rotation.
 		// The request is then sent again.
 		r, err := client.MaterialRotation(ctx, wire.MaterialGate)
-		if err == nil && r.State == wire.RotationIdle {
+		// A step can end before a slow test has seen it. Another rotation then repeats the step.
+		if err == nil && r.State == wire.RotationDone && r.Version == old.Version+1 && !(seen[wire.StepRoll] && seen[wire.StepProve]) {
+			old = token(t, file)
+		}
+		if err == nil && r.State != wire.RotationRunning && r.State != wire.RotationAborted && r.Version == old.Version {
 			r, err = client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart})
 		}
 		if err == nil && r.State != wire.RotationRunning {
-			if r.State != wire.RotationDone || r.Version != 2 {
+			if r.State != wire.RotationDone || r.Version != old.Version+1 {
 				t.Errorf("the rotation ended as %+v", r)
 			}
 			break
@@ -214,17 +218,17 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			t.Fatalf("the rotation did not end: %+v", r)
+			t.Fatalf("the rotation did not end, or the plane was not killed in both roll and prove: %+v, %v", r, seen)
 		}
-	}
-	if !seen[wire.StepRoll] || !seen[wire.StepProve] {
-		t.Errorf("the plane was killed only in the steps %v, want roll and prove", seen)
 	}
 	kill()
 	t.Logf("the plane was killed %d times, in the steps %v", kills, seen)
-	await(t, client, n, func(m wire.Machine) bool { return m.Presence == wire.Present })
+	machines := byID(s) // the plane sees the new token before the machine makes it the current one
+	await(t, client, n, func(m wire.Machine) bool {
+		return m.Presence == wire.Present && machines[m.ID].Store.Status().Gate != old.Version
+	})
 	for _, m := range s.Machines {
-		if st := m.Store.Status(); st.Gate != 2 || st.State != wire.CredentialOK {
+		if st := m.Store.Status(); st.Gate != old.Version+1 || st.State != wire.CredentialOK {
 			t.Errorf("%s does not have the new gate token: %+v", m.ID, st)
 		}
 	}

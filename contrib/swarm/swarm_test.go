@@ -83,7 +83,11 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 		}
 	}
 	t.Logf("the plane was killed 6 times in %v; %d checks answered, %d failed", time.Since(began).Round(time.Millisecond), s.Answered.Load(), s.Failed.Load())
-	rows := await(t, client, n, rotated)
+	// The plane accepts a generation before the machine makes it the current one, so wait for both.
+	machines := byID(s)
+	rows := await(t, client, n, func(m wire.Machine) bool {
+		return rotated(m) && machines[m.ID].Store.Status().Generation == m.Credential.Generation
+	})
 	total := int64(0)
 	for i, m := range s.Machines {
 		row, st := rows[m.ID], m.Store.Status()
@@ -99,6 +103,14 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 	}
 	t.Logf("%d machines, %.1f generations each", n, float64(total)/float64(n))
 	checkMetrics(t, p)
+}
+
+func byID(s *Swarm) map[string]*Machine {
+	machines := map[string]*Machine{}
+	for _, m := range s.Machines {
+		machines[m.ID] = m
+	}
+	return machines
 }
 
 // await waits until ok() accepts every machine, and returns all machines by ID.

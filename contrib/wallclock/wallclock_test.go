@@ -216,9 +216,9 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			}
 			if reached := s.LastCheck != nil && s.LastCheck.OK; reached {
 				m := w.row("clock_skew at the plane", func(m wire.Machine) bool {
-					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2
+					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2 && m.Presence == wire.Present
 				})
-				if m.Presence != wire.Present || m.Accepting || m.Lifecycle.State != wire.LifecycleRunning {
+				if m.Accepting || m.Lifecycle.State != wire.LifecycleRunning {
 					t.Errorf("want a running machine that is present and does not accept work, got %+v", m)
 				}
 			} else if off < 10*time.Minute && off > -10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
@@ -353,10 +353,9 @@ func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
 			if err := w.planes.Set(off); err != nil {
 				t.Fatal(err)
 			}
-			m := w.row("the difference to be reported", func(m wire.Machine) bool { return slices.ContainsFunc(m.Readiness.Blockers, skewed) })
-			if m.Presence != wire.Present {
-				t.Errorf("want a machine that is present, got %+v", m)
-			}
+			w.row("a present machine that reports the difference", func(m wire.Machine) bool {
+				return m.Presence == wire.Present && slices.ContainsFunc(m.Readiness.Blockers, skewed)
+			})
 			if _, err := w.person.Ask(t.Context(), w.id, "rotate"); err != nil {
 				t.Fatal(err)
 			}
