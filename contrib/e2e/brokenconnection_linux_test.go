@@ -30,8 +30,9 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 	}
 	t.Cleanup(func() { proxy.Close() })
 	_, port, _ := net.SplitHostPort(proxy.Addr())
-	w.must("fleet", "install", "dana@"+w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h),
-		"-o", "ServerAliveInterval=1", "-o", "ServerAliveCountMax=3")
+	w.must("fleet", append([]string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)},
+		w.sshConfig("")...)...)
+	w.sshConfig("ServerAliveInterval 1\nServerAliveCountMax 3\n") // only now, because an install fails if a keepalive is late
 	w.startMux()
 
 	const lines = 400
@@ -78,8 +79,8 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		}
 		return nil
 	})
-	proxy.Flow()
 	proxy.Reset()
+	proxy.Flow()
 	var want bytes.Buffer
 	for i := range lines {
 		fmt.Fprintf(&want, "line %d\n", i+1)
@@ -89,9 +90,12 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 			t.Errorf("got %d of %d bytes, or other bytes: %v: %s", len(f.out.String()), want.Len(), err, f.err.String())
 		}
 	}
-	if n := w.sshConnections(h); n != 1 {
-		t.Errorf("%d connections are open at the host", n)
-	}
+	w.poll("one connection", func() error {
+		if n := w.sshConnections(h); n != 1 {
+			return fmt.Errorf("%d connections are open at the host", n)
+		}
+		return nil
+	})
 
 	// If the host cannot be reached, all commands fail with an error instead of hanging. The
 	// error text depends on whether the connection was already open when it was reset.

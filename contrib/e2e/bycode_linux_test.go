@@ -20,7 +20,6 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"fleet.example/fleet/contrib/lab"
-	"fleet.example/fleet/core/wire"
 )
 
 // w.elsewhere returns a world with the same plane, seen from another workstation. That
@@ -125,8 +124,8 @@ func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
 	if exit := <-a.exit; exit != 0 {
 		t.Fatalf("want exit 0 after the approval, got %d: %s", exit, a.screen.String())
 	}
-	m := w.show("box")
-	if m.Owner != "dana" || m.Labels["env"] != "prod" || m.Presence != wire.Present || m.Credential.Generation < 1 {
+	m := w.present("box")
+	if m.Owner != "dana" || m.Labels["env"] != "prod" || m.Credential.Generation < 1 {
 		t.Errorf("want a machine that is present, belongs to dana and has the label, got %+v", m)
 	}
 	if ls := o.must("fleet", "host", "ls"); !strings.Contains(ls, "box") || !strings.Contains(ls, h.Addr()) {
@@ -239,7 +238,7 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	if r.exit != 0 || !strings.Contains(r.err, "touch your security key") {
 		t.Fatalf("want exit 0 and the request to touch the security key, got %s", r)
 	}
-	if m := w.show("box"); m.Presence != wire.Present || m.Owner != "dana" {
+	if m := w.present("box"); m.Owner != "dana" {
 		t.Errorf("want a machine that is present and belongs to dana, got %+v", m)
 	}
 	// Approving a code needs a touch as well.
@@ -252,7 +251,5 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	if exit := <-a.exit; exit != 0 {
 		t.Fatalf("want exit 0 after the approval, got %d: %s", exit, a.screen.String())
 	}
-	if m := w.show("two"); m.Presence != wire.Present {
-		t.Errorf("want a machine that is present, got %+v", m)
-	}
+	w.present("two")
 }

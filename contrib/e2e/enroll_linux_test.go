@@ -120,8 +120,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 		t.Fatalf("want a successful enroll, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
 	done := w.enrollStatus(h, "dana", "enrolled")
-	m := w.show("box")
-	if m.ID != done.Machine || m.Owner != "dana" || m.Presence != wire.Present || m.Labels["env"] != "prod" || m.Agent.ServiceManager != "systemd" || m.Agent.Scope != "user" {
+	m := w.present("box")
+	if m.ID != done.Machine || m.Owner != "dana" || m.Labels["env"] != "prod" || m.Agent.ServiceManager != "systemd" || m.Agent.Scope != "user" {
 		t.Errorf("want the enrolled machine, present, with the label and under systemd, got %+v", m)
 	}
 	for _, secret := range []string{"fm_", "fp_"} { // R1
@@ -179,7 +179,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	if err := <-e.done; err != nil {
 		t.Fatalf("want a successful enroll after the machine was deleted, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
-	if m2 := w.show("box2"); m2.ID == m.ID || m2.Presence != wire.Present {
+	if m2 := w.present("box2"); m2.ID == m.ID {
 		t.Errorf("want a present machine with a new ID, got %+v", m2)
 	}
 }
@@ -212,7 +212,5 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 	case <-time.After(time.Minute):
 		t.Fatal("enroll still waits: ", w.sh(h, "dana", "cat enroll.err"))
 	}
-	if m := w.show("box"); m.Presence != wire.Present {
-		t.Errorf("want a machine that is present, got %+v", m)
-	}
+	w.present("box")
 }

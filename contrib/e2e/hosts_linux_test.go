@@ -17,12 +17,13 @@ import (
 )
 
 // doAtStep runs fleet and returns its result. As soon as fleet reports the given step, doAtStep
-// calls do() with the PID of fleet.
+// calls do() with the PID of fleet. fleet is paused meanwhile, so that it cannot finish before do() has had its effect.
 func (w *world) doAtStep(step string, do func(pid int), args ...string) result {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Minute)
 	defer cancel()
 	c := w.cmd(ctx, "fleet", args...)
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stderr, err := c.StderrPipe()
 	if err != nil {
 		w.t.Fatal(err)
@@ -36,7 +37,9 @@ func (w *world) doAtStep(step string, do func(pid int), args ...string) result {
 		said.WriteString(s.Text() + "\n")
 		if !reached && strings.HasPrefix(s.Text(), step+" ") {
 			reached, at = true, time.Now()
+			syscall.Kill(-c.Process.Pid, syscall.SIGSTOP)
 			do(c.Process.Pid)
+			syscall.Kill(-c.Process.Pid, syscall.SIGCONT)
 		}
 	}
 	c.Wait()
@@ -118,7 +121,7 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 		if err := h.PowerCut(t.Context()); err != nil {
 			t.Error(err)
 		}
-	}, w.installArgs(h, "gus", "gus", "-o", "ServerAliveInterval=1", "-o", "ConnectTimeout=5")...)
+	}, w.installArgs(h, "gus", "gus", "-o", "ServerAliveInterval=1", "-o", "ServerAliveCountMax=10")...)
 	if r.exit == 0 {
 		t.Errorf("an install succeeded although the host lost power: %s", r)
 	}
@@ -168,7 +171,7 @@ func TestHostWithoutUserManager(t *testing.T) { // R29
 	if r := w.run("fleet", "exec", "box", "--", "echo", "here"); r.out != "here\n" {
 		t.Errorf(`want the output "here", got %s`, r)
 	}
-	w.sh(h, "root", "kill -9 $(pgrep -x agentd)")
+	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
 	w.poll("the agent to restart", func() error {
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 {
 			return fmt.Errorf("%s", r)

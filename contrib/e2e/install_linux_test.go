@@ -327,7 +327,7 @@ func TestInstallInSystemScope(t *testing.T) {
 	if doc.Machine.Agent.Scope != "system" {
 		t.Errorf("want an agent in system scope, got %+v", doc.Machine.Agent)
 	}
-	if out := w.sh(h, "root", "systemctl is-active fleet-agent@dana; ps -o user= -C agentd"); out != "active\ndana\n" {
+	if out := w.sh(h, "root", "systemctl is-active fleet-agent@dana; ps -o user= -C agentd | sort -u"); out != "active\ndana\n" {
 		t.Errorf("want an active service and an agent that runs as dana, got %s", out)
 	}
 	if r := w.run("fleet", "exec", "box", "--", "id", "-un"); r.out != "dana\n" {
@@ -378,7 +378,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	if r.exit != 0 || r.out != "over a bridge\n" || !strings.Contains(r.err, "bridge") {
 		t.Errorf("want the output through a bridge, and a notice about the bridge, got %s", r)
 	}
-	w.sh(h, "root", "kill -9 $(pgrep -x agentd)")
+	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
 	w.poll("the agent to restart", func() error {
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 {
 			return fmt.Errorf("%s", r)

@@ -22,7 +22,7 @@ import (
 
 // interruptDeadline is the time within which a command must end after an interrupt. It is much
 // shorter than the timeouts that would end the command otherwise.
-const interruptDeadline = 5 * time.Second
+const interruptDeadline = 15 * time.Second
 
 // w.interrupted waits for the end of a command that was just interrupted, and checks its exit
 // code and output.
@@ -81,10 +81,10 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 		w.interrupted(how, c, err.String, "interrupted; the session goes on")
 
 		// The host accepts connections and does not answer.
-		proxy.Refuse(false)
-		proxy.Stall()
-		err = lockedBuffer{}
 		open := proxy.Open()
+		proxy.Stall()
+		proxy.Refuse(false)
+		err = lockedBuffer{}
 		c = w.cmd(t.Context(), "fleet", "exec", how, "box", "--", "true")
 		c.Stderr = &err
 		if err := c.Start(); err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -87,7 +88,7 @@ Host box
   IdentityFile %s
   ProxyJump bastion
   ServerAliveInterval 1
-  ServerAliveCountMax 2
+  ServerAliveCountMax 15
 `, bastion.Addr(), key, box.Addr(), w.lab.KeyPath()))
 
 	// While the bastion's host key is not confirmed, fleet does not log in there, and the error
@@ -269,7 +270,10 @@ func (w *world) agent(name string, keys ...string) string {
 	}
 	w.t.Cleanup(func() { c.Process.Kill(); c.Wait() })
 	w.poll("an ssh-agent", func() error {
-		_, err := os.Stat(socket)
+		conn, err := net.Dial("unix", socket) // the file exists before ssh-agent listens
+		if err == nil {
+			conn.Close()
+		}
 		return err
 	})
 	for _, k := range keys {

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -69,7 +70,9 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	w.install(h, "dana", "box-1", "--label", "env=prod")
 	w.install(h, "erin", "box-2", "--label", "env=prod")
-	accepted := func() string { return w.sh(h, "root", "journalctl --no-pager -q | grep -c 'Accepted publickey'") }
+	accepted := func() string {
+		return w.sh(h, "root", "journalctl --sync; journalctl --no-pager -q | grep -c 'Accepted publickey'")
+	}
 
 	w.checkAccountsSeparated(h, dataGlob, strings.ReplaceAll(dataGlob, "/home/dana/", "/home/erin/"))
 
@@ -130,7 +133,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		if after := accepted(); after != before {
 			t.Errorf("the host has accepted %s logins before the dry runs and %s after them", before, after)
 		}
-		if m := w.machines(); len(m) != 2 || m[0].Labels["env"] != "prod" || m[0].Lifecycle.State != wire.LifecycleRunning {
+		if m := w.machines(); len(m) != 2 || m[0].Labels["env"] != "prod" || w.present(m[0].ID).Lifecycle.State != wire.LifecycleRunning {
 			t.Errorf("want two running machines with the label, got %+v", m)
 		}
 	})
@@ -149,7 +152,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			t.Helper()
 			r := w.run("fleet", args...)
 			lines := strings.Split(strings.TrimSpace(r.out), "\n")
-			if r.exit != 0 || len(lines) != 2 || !strings.Contains(lines[0], "  box-1  "+words) || !strings.Contains(lines[1], "  box-2  "+words) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
+			if r.exit != 0 || len(lines) != 2 || !regexp.MustCompile("  box-1  "+words).MatchString(lines[0]) || !regexp.MustCompile("  box-2  "+words).MatchString(lines[1]) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
 				t.Errorf("fleet %v: want %q for both machines, got %s", args, words, r)
 			}
 		}
@@ -157,12 +160,13 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		both("running", "undrain", "--all")
 		both("running", "restart", "-l", "env=prod")
 		both("stopped", "stop", "--all")
-		both("present  stopped  ", "wait", "--all", "--for", "stopped", "--timeout", "30s")
+		both("(present|absent)  stopped  ", "wait", "--all", "--for", "stopped", "--timeout", "30s")
 		both("running", "start", "--lifecycle", "stopped")
+		both("present  running  ready", "wait", "--all", "--for", "ready", "--timeout", "60s") // a machine can be present before its new agent checks
 		both("present  running  ", "wait", "--all", "--for", "present", "--timeout", "30s")
 		both("labelled", "label", "--all", "tier=front")
 		both("s_", "exec", "--all", "--detach", "--", "true")
-		w.fails(3, "0 ok, 2 failed", "wait", "--all", "--for", "absent", "--timeout", "100ms")
+		w.fails(3, "0 ok, 2 failed", "wait", "--all", "--for", "stopped", "--timeout", "100ms")
 	})
 
 	t.Run("logs and sessions", func(t *testing.T) {

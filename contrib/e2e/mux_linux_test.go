@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -72,6 +73,10 @@ func runsItself(c *exec.Cmd) bool {
 	return err == nil && filepath.Base(program) == "fleet"
 }
 
+// late reports whether a command has run so long that fleet may have stopped waiting for the mux. fleet then hands the
+// command to fleet-front.
+func late(began time.Time) bool { return time.Since(began) >= quick.First }
+
 func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	t.Parallel()
 	w := newWorld(t)
@@ -105,6 +110,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	told := w.cmd(t.Context(), "fleet", "exec", "box", "--", "sh", "-c", "trap 'echo caught; exit 9' TERM; echo ready; while :; do sleep 0.05; done")
 	var said lockedBuffer
 	told.Stdout = &said
+	began := time.Now()
 	if err := told.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +120,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		}
 		return nil
 	})
-	if !runsItself(told) {
+	if !runsItself(told) && !late(began) {
 		t.Error("fleet-front runs the command, although there is a mux")
 	}
 	told.Process.Signal(syscall.SIGTERM)
@@ -167,16 +173,20 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	if err != nil {
 		t.Fatal(err)
 	}
+	began = time.Now()
 	if err := reading.Start(); err != nil {
 		t.Fatal(err)
 	}
 	io.WriteString(typed, "one\n")
 	w.poll("the first line of input", func() error {
-		if read.String() != "b one\n" || !runsItself(reading) {
+		if read.String() != "b one\n" {
 			return fmt.Errorf("%q", read.String())
 		}
 		return nil
 	})
+	if !runsItself(reading) && !late(began) {
+		t.Error("fleet-front runs the command that reads input, although there is a mux")
+	}
 	// A watch, an attached session and a forward also survive a killed mux.
 	w.sh(h, "dana", "mkdir watched")
 	mint := strings.TrimSpace(w.sh(h, "root", "find /run/user -name mint.sock"))
@@ -336,9 +346,17 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	}
 	for _, line := range []string{"exec box -- true", "exec --no-input -i --env A=b --dir / box -- true", "exec --detach box -- true",
 		"ls", "ls --json", "show box", "sessions box", "logs -n 5 box", "file ls box:", "file cat box:note", "audit", "host ls", "mux status"} {
-		if r := w.run("fleet", strings.Fields(line)...); r.exit != 0 || strings.Contains(r.err, "cannot") {
-			t.Errorf("fleet %s: %s", line, r)
-		}
+		w.poll("the mux to answer in time", func() error {
+			began := time.Now()
+			r := w.run("fleet", strings.Fields(line)...)
+			if late(began) && strings.Contains(r.err, "cannot find fleet-front") {
+				return fmt.Errorf("fleet %s: %s", line, r)
+			}
+			if r.exit != 0 || strings.Contains(r.err, "cannot") {
+				t.Errorf("fleet %s: %s", line, r)
+			}
+			return nil
+		})
 	}
 	for _, line := range []string{"ls --watch", "exec --jsonl box -- true", "exec --no-mux box -- true", "exec --all -- true", "show nobox", "whoami"} {
 		w.fails(1, "cannot find fleet-front", strings.Fields(line)...)

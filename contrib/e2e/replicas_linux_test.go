@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"fleet.example/fleet/contrib/lab"
 	"fleet.example/fleet/contrib/pgtest"
 	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/swarm"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -25,11 +25,11 @@ func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 			t.Fatal(err)
 		}
 	}
-	dsn, first, mtls := w.dir+"/dsn", w.dir+"/plane", net.JoinHostPort(w.lab.PlaneAddr(), "9443")
-	ok(os.WriteFile(dsn, []byte(pgtest.NewDatabase(t).DSN()), 0o600))
+	first, mtls := w.dir+"/plane", net.JoinHostPort(w.lab.PlaneAddr(), "9443")
 	w.stopPlane()
 	w.must("planed", "gate", "new", first+"/gate")
-	w.must("planed", "migrate", "--from", first, "--postgres-dsn-file", dsn)
+	dsn, err := swarm.Migrate(t.Context(), w.bin+"/planed", first, pgtest.NewDatabase(t).DSN())
+	ok(err)
 	w.startPlane() // the first start creates replica.key, which the replicas need
 	w.stopPlane()
 	var replicas []*exec.Cmd

@@ -193,6 +193,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 	// The latch survives update and rollback.
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
 	for _, verb := range []string{"update", "rollback", "restart"} {
 		w.fails(9, "stopped by a person", verb, "box")
 		if got := w.sh(h, "dana", "ls "+dataGlob+"/latch >/dev/null && echo latched; pgrep -x agentd || true"); got != "latched\n" {
@@ -407,9 +408,12 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	reconnect := func() { w.must("fleet", "mux", "stop"); w.must("fleet", "mux", "start") }
 	clean := w.env
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+newer.dir, "FLEET_UPDATES=notice")
-	w.must("fleet", "exec", "box", "--", "true")
+	first := w.run("fleet", "exec", "box", "--", "true") // if this command is slow, it already prints the notice
+	if first.exit != 0 {
+		t.Fatal(first)
+	}
 	await(wire.UpdateAvailable)
-	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" || !strings.Contains(r.err, "fleet update box installs 8.4.0") {
+	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" || !strings.Contains(first.err+r.err, "fleet update box installs 8.4.0") {
 		t.Errorf("fleet exec does not print the notice about the new version: %s", r)
 	}
 	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.err != "" {
@@ -417,9 +421,10 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	}
 
 	// By default, an update waits for running sessions, which lose no output.
+	s := w.detach("box", "echo before; while [ ! -e enough ]; do sleep 0.05; done; echo after")
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+newer.dir)
 	reconnect()
-	s := w.detach("box", "echo before; while [ ! -e enough ]; do sleep 0.05; done; echo after")
+	w.must("fleet", "sessions", "box") // the new connection starts the update
 	await(wire.UpdateDeferred)
 	w.runs("box", "8.3.0")
 	w.sh(h, "dana", "touch enough")

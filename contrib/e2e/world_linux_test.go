@@ -331,6 +331,25 @@ func (w *world) show(name string) wire.Machine {
 	return m
 }
 
+// silence is how long a machine stays present after a check: twelve times the plane's --test-floor.
+const silence = 2400 * time.Millisecond
+
+// present returns the record of a machine that must have sent a check already. On a busy computer, a late check makes
+// the machine absent for a moment, so present waits for the next one.
+func (w *world) present(name string) (m wire.Machine) {
+	w.t.Helper()
+	w.poll(name+" to be present", func() error {
+		if m = w.show(name); m.Presence == wire.Never {
+			w.t.Fatalf("%s has not sent a check: %+v", name, m)
+		}
+		if m.Presence != wire.Present {
+			return fmt.Errorf("it is %s", m.Presence)
+		}
+		return nil
+	})
+	return m
+}
+
 func (w *world) machines() []wire.Machine {
 	w.t.Helper()
 	var m wire.Machines
