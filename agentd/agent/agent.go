@@ -396,7 +396,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_unwritable", wire.SeverityBlock, problem, "free some disk space, and make the agent's data directory writable")
 	}
 	if len(st.Damaged) > 0 {
-		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install it again; the damaged file is kept")
+		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
 	}
 	if st.Refused != "" {
 		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install HOST --signers FILE; to see the progress of the rotation, run fleet rotate url --status or fleet rotate ca --status")

@@ -94,7 +94,7 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if !(req.WithinS >= 0 && req.WithinS <= maxTrial.Seconds()) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("the time limit for the new version to check in must be between 0 and %v", maxTrial))
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("the time limit for the new version's first check must be between 0 and %v", maxTrial))
 	}
 	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.Held() > 0 {
 		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred, because sessions are running or workspaces are being prepared")

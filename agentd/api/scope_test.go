@@ -147,7 +147,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 		a.dir + "/secret", "../../secret", mine + "/../../secret", mine + "/../mine/../../secret", "up/secret", "link", "beside/file", mine + "x/file",
 		a.dir + "/workspaces/other/file", a.bound + "/../secret", "bound/file", "/proc/self/root" + a.dir + "/secret", "", a.dir,
 	} {
-		if w := a.ask(a.mine, "GET", file(p), ""); w.Code/100 != 4 || strings.Contains(w.Body.String(), "secret") && w.Body.String() == "secret" {
+		if w := a.ask(a.mine, "GET", file(p), ""); w.Code/100 != 4 || w.Body.String() == "secret" {
 			t.Errorf("read %q: %d %s", p, w.Code, w.Body)
 		}
 		if w := a.ask(a.mine, "PUT", file(p), "owned"); w.Code/100 != 4 {

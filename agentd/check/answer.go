@@ -161,7 +161,7 @@ func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	case err == nil && (changed || first):
 		l.Log.Info("check succeeded", "interval", l.pace.interval)
 		if l.pace.testFloor > 0 {
-			l.Log.Warn("the plane lowers the minimum time between checks, which is for test labs only", "floor", l.pace.floor)
+			l.Log.Warn("the plane has lowered the minimum time between checks; this setting is meant for test labs only", "floor", l.pace.floor)
 		}
 	}
 }

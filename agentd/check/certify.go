@@ -178,7 +178,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held
 	l.mu.Unlock()
 	p, _ := l.Store.Plane()
 	if used := listener(a.URL, &credential.Plane{URL: at}, p, l.Store.Previous()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
-		l.Log.Warn("the plane's mutual TLS URL names a host that this machine does not know as the plane; using the host from the plane's URL instead", "used", used)
+		l.Log.Warn("the host in the mutual TLS URL is not a known host of the plane; using the host of the plane's main URL instead", "used", used)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func tokenCommand() *command.Command {
 		Max: 1,
 		Flags: append(command.JSONFlags(false),
 			&ufcli.StringFlag{Name: "workspace", Usage: "create a token for workspace `W` only"},
-			command.DurationFlag("lifetime", "how `LONG` the token is valid (default 12h)", 0),
+			command.DurationFlag("lifetime", "the token expires after `D` (default 12h)", 0),
 			&ufcli.BoolFlag{Name: "all", Usage: "with revoke: revoke all tokens"}),
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			switch {

@@ -54,7 +54,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			&ufcli.StringFlag{Name: "plane", Usage: "the plane's `URL`"},
 			&ufcli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init"},
 			&ufcli.StringFlag{Name: "artifact-signers", Usage: "`FILE` with the public keys that verify artifacts"},
-			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures this machine accepts: for orders, and for a new URL or root of the plane"},
+			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"},
 			&ufcli.StringFlag{Name: "initial-signers", Usage: "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"},
 			&ufcli.StringFlag{Name: "gate-token-file", Usage: "private `FILE` with the gate token, if the plane requires one"},
 			&ufcli.StringFlag{Name: "service-manager", Usage: "`NAME` of the service manager plugin", Value: "auto"},
@@ -189,7 +189,7 @@ func (e *enrolling) printResult() error {
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
 	if recipient, err := agent.OrderRecipient(e.dirs.Data); err == nil {
 		address := order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}
-		e.Notef("before you send this machine its first order, run on your own computer: fleet host audience %s %s", e.doc.Machine, address)
+		e.Notef("before you send the first order to this machine, run this command on your own computer: fleet host audience %s %s", e.doc.Machine, address)
 	}
 	return nil
 }

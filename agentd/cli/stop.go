@@ -54,7 +54,7 @@ func stop(ctx context.Context, c *command.Call, d place.Dirs, version string) er
 	// wait even if the request failed.
 	rec, _ := installation.ReadService(d.Data)
 	if (rec == nil || !rec.StayWhenStopped) && !latch.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
-		return fault.New(fault.NotYet, "not_stopped", "the agent will stay stopped, but the process has not exited yet")
+		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
 	return status(ctx, c, d, version)
 }
@@ -89,7 +89,7 @@ func locked(data string) bool {
 func startCommand(version string) *command.Command {
 	return &command.Command{Name: "start", Summary: "start the agent",
 		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "unless-stopped", Usage: "do not start an agent that a person stopped"},
-			&ufcli.BoolFlag{Name: "adopt", Usage: "take over the installation in a shared home directory from the host that this host replaces"}),
+			&ufcli.BoolFlag{Name: "adopt", Usage: "if this host replaces another one with the same home directory, take over that host's installation"}),
 		Run: func(ctx context.Context, c *command.Call) error {
 			in := inDirs
 			if c.Bool("adopt") {

@@ -63,7 +63,7 @@ and is removed after that.`,
 }
 
 func finishUninstallCommand() *command.Command {
-	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "wait until the plane has the result of the calling order, then uninstall",
+	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "finish an uninstall that an order started, once the plane has the order's result",
 		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "accept new sessions again if the uninstall fails"}},
 		Run:   inInstallation(finishUninstall)}
 }

@@ -69,7 +69,7 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}
-	e.Notef("the agent keeps version %s, because %s is not newer; to install it anyway, run agentd update BUNDLE", installed, b.Version())
+	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE", installed, b.Version())
 	return nil
 }
 

@@ -87,7 +87,7 @@ func Foreign(data string) (bool, error) {
 	// If another host seems to hold the lock, it may really be this host under its former hostname. Return an error
 	// instead of true, so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
-		return false, fmt.Errorf("the host %s has the same OS machine ID as this host and has locked %s", rival, data)
+		return false, fmt.Errorf("the installation is locked by host %s, which has the same OS machine ID as this host (data directory: %s)", rival, data)
 	}
 	return false, nil
 }

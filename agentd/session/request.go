@@ -29,7 +29,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		Limit: defaultLimit, Drop: !req.Attached, Limits: m.limits.Changes(ctx)}
 	switch {
 	case req.Shell && len(req.Argv) > 0:
-		return bad("argv cannot be combined with the login shell")
+		return bad("a request cannot both give argv and ask for the login shell")
 	case req.Shell:
 	case len(req.Argv) == 0 || req.Argv[0] == "":
 		return bad("argv is empty")
@@ -78,7 +78,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	}
 	if req.Dir != "" {
 		if strings.ContainsRune(req.Dir, 0) {
-			return bad("the directory contains a NUL byte")
+			return bad("the path of the working directory contains a NUL byte")
 		}
 		cfg.Cwd = m.Account.Expand(req.Dir)
 		if !filepath.IsAbs(cfg.Cwd) {

@@ -28,7 +28,7 @@ type nameScan struct {
 
 func newNameScan(t *Target) (*nameScan, error) {
 	if !t.Real {
-		return nil, &wire.Refusal{Code: wire.CodeForbidden, Msg: "cannot watch " + t.Path + " with a workspace token: on this system, a symlink could make the watch leave the workspace"}
+		return nil, &wire.Refusal{Code: wire.CodeForbidden, Msg: "cannot watch " + t.Path + " with a workspace token: on this system, the watch could follow a symlink out of the workspace"}
 	}
 	n, err := fsnotify.NewWatcher()
 	if err == nil {

@@ -390,7 +390,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		}
 		switch {
 		case i == 0 && p.Dir != "":
-			return bad("the first repository cannot have a directory, because it is checked out in the workspace directory itself")
+			return bad("cannot set a directory for the first repository: it is always checked out in the workspace directory")
 		case i == 0:
 			continue
 		case p.Dir == "" || p.Dir != filepath.Base(p.Dir) || strings.HasPrefix(p.Dir, ".") || strings.ContainsRune(p.Dir, 0):

@@ -176,7 +176,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	case err != nil && ctx.Err() != nil:
 		return true, ctx.Err()
 	case err != nil:
-		return false, fault.New(fault.Unreachable, "agent_unreachable", "the content is incomplete: %w", err)
+		return false, fault.New(fault.Unreachable, "agent_unreachable", "the download of the file is incomplete: %w", err)
 	case resp.Trailer.Get(wire.HeaderFileState) != wire.FileAsItWas:
 		return true, fault.New(fault.Failure, wire.CodeChanged, "%s changed while it was read", r.path)
 	case resp.Trailer.Get(wire.HeaderSHA256) != hex.EncodeToString(sum.Sum(nil)):

@@ -45,7 +45,7 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 	bad := bytes.ContainsFunc(t, func(r rune) bool { return r <= ' ' || r > '~' })
 	if len(t) < minCallerToken || len(t) > maxCallerToken || bad {
 		return secret.Digest{}, fault.Usagef("standard input must contain a token of %d to %d characters", minCallerToken, maxCallerToken).
-			WithHint("create one with openssl rand -hex 32; programs that use the port send it with each request")
+			WithHint("create a token with openssl rand -hex 32; programs that use the port must send it with each request")
 	}
 	return secret.Of(string(t)).Digest(), nil
 }

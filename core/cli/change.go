@@ -120,7 +120,7 @@ func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 
 func renameCommand() *command.Command {
 	return &command.Command{Name: "rename", Group: groupMachine, Args: "MACHINE NAME", Summary: "rename a machine", Min: 2, Max: 2,
-		Help:  "The new name replaces the one that the machine suggests. Names need not be unique. If another machine has the same name, fleet says so, and you must then use the machine ID in commands.",
+		Help:  "The new name overrides the default name, which is the machine's host name. Names need not be unique. If another machine has the same name, fleet says so, and you must then use the machine ID in commands.",
 		Flags: command.JSONFlags(false), Run: func(ctx context.Context, c *command.Call) error {
 			if err := fanout.CheckWord(c.Arg(0)); err != nil {
 				return err

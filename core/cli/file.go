@@ -40,7 +40,7 @@ func fileCommand(reach Reach) *command.Command {
 				Run: onPath(reach, checkCat, fileCat)},
 			{Name: "write", Args: "MACHINE:PATH", Summary: "write standard input to a file", Min: 1, Max: 1,
 				Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, its target is written. " +
-					"With --on-conflict merge-json, the members of the input are added to the file and replace members with the same names. If the input or the file " +
+					"With --on-conflict merge-json, the input's top-level JSON keys are added to the file; a key that already exists gets the new value. If the input or the file " +
 					"is not a JSON object, nothing changes.",
 				Flags: append(command.JSONFlags(false),
 					&ufcli.StringFlag{Name: "mode", Usage: "set the octal `MODE`"},

@@ -124,7 +124,7 @@ func parseForward(word string) (forwardSpec, error) {
 	if isTarget(rest) {
 		n, ok := number(rest)
 		if !ok && rest != agentTarget {
-			return bad("a socket needs a local PORT, such as 0:" + rest)
+			return bad("a socket path must be preceded by a local PORT, as in 0:" + rest)
 		}
 		s.port, s.target = n, rest
 		return s, nil

@@ -154,7 +154,7 @@ labels stay.`,
 			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures the machine accepts"},
 			&ufcli.StringFlag{Name: "listen", Usage: "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"},
 			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"},
-			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask before replacing a machine; this flag does not imply --replace"},
+			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask whether to replace a machine; replace it only if --replace is given"},
 			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
 			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
 			&ufcli.IntFlag{Name: "max-failed", Usage: "with --hosts, start no more installs after `N` failures; 0 means no limit"},
@@ -162,7 +162,7 @@ labels stay.`,
 }
 
 const (
-	machineNameUsage  = "`NAME` of the machine, instead of the one that it suggests"
+	machineNameUsage  = "`NAME` of the machine (default for a new machine: its host name)"
 	machineLabelUsage = "label `K=V`; may be given more than once"
 )
 

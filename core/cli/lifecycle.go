@@ -38,7 +38,7 @@ const restartWait = 30 * time.Second
 
 func restartCommand(reach Reach) *command.Command {
 	return agentDeed(reach, command.Command{Name: "restart", Summary: "restart the agent of a machine",
-		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. To start such an agent, use fleet start."},
+		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start."},
 		"restart", func(ctx context.Context, _ *fanout.One, t Target, a *agentclient.Client) (*wire.AgentStatus, error) {
 			before, err := a.Restart(ctx)
 			if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable { // the agent does not answer, and no person has stopped it

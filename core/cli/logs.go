@@ -19,7 +19,7 @@ import (
 func agentLogsCommand(reach Reach) *command.Command {
 	spec := fanout.Spec{Does: "show its log", Linked: true, Streams: true}
 	return &command.Command{Name: "logs", Group: groupReach, Args: "MACHINE|SELECTOR", Summary: "show the log of the agent", Max: 1,
-		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in the field data, " +
+		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in its data field, " +
 			"or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet connects " +
 			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
 			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +

@@ -75,7 +75,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 // explains why some running machines may be listed as absent.
 func noteRefused(c *command.Call, list wire.Machines) {
 	if g := list.GateRefused; g != nil {
-		c.Notef("since %[2]s, %[1]s refused because of a wrong gate token; machines with a wrong token are listed as absent", many(int(g.Requests), "request was", "requests were"), g.Since)
+		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", many(int(g.Requests), "request was", "requests were"), g.Since)
 	}
 }
 

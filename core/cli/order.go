@@ -42,7 +42,7 @@ expired. An interrupted order was started, but its result is not known.`,
 			orderSubmitCommand(), orderListCommand(),
 			{Name: "show", Args: "ORDER", Summary: "show one order", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderShow(reach),
 				Help: "The plane does not know the command of an order. The computer on which the order was submitted keeps the command for 30 days. " +
-					"On other computers, fleet asks the machine over SSH, if it is linked. The machine keeps up to 8 KiB of the command until it removes the order's output."},
+					"Another computer can read the command from the machine over SSH if it has a link to the machine. The machine keeps up to 8 KiB of the command until it removes the order's output."},
 			orderWaitCommand(),
 			{Name: "cancel", Args: "ORDER", Summary: "cancel an order that waits", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: orderCancel,
 				Help: "An order that the machine has already claimed cannot be cancelled. To end its command, use fleet kill."},
@@ -228,7 +228,7 @@ func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 		}
 	}
 	if !addressed && local == nil {
-		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; otherwise, use the exact name of a machine that is linked or was recorded with fleet host audience")
+		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience")
 	}
 	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
 }

@@ -81,7 +81,7 @@ func OrderExit(o wire.OrderRecord) (int, error) {
 	}
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", orderName(o), orderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
-		f = fault.New(fault.Failure, code, "the exit code of the order %s is not known, because the order is %s", orderName(o), orderState(o))
+		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", orderName(o), orderState(o))
 	}
 	f.Hint = orderRemedy(o)
 	return 0, f

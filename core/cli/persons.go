@@ -78,7 +78,7 @@ func personAdd(ctx context.Context, c *command.Call) error {
 	if err := handOut(c, a.Invitation); err != nil {
 		return err
 	}
-	c.Notef("until %[3]s, %[1]s can log in (role: %[2]s) with:", a.Name, a.Role, a.ExpiresAt)
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", a.Name, a.Role, a.ExpiresAt)
 	c.Notef("  fleet login %s%s --invite-file %s", p.URL(), pinFlag(p.RootsPEM()), command.Quote(c.String("out")))
 	return nil
 }
@@ -99,7 +99,7 @@ func personList(ctx context.Context, c *command.Call) error {
 				return err
 			}
 			for _, i := range all.Invitations {
-				c.Notef("%s is invited as %s by %s, until %s", i.Name, i.Role, i.By, i.ExpiresAt)
+				c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt)
 			}
 			return nil
 		})
@@ -238,7 +238,7 @@ func sayChanged(c *command.Call, did wire.PersonChanged) error {
 		c.Notef("%d more machines still accept orders signed with this person's keys; fleet signers ls lists the keys of a machine", did.MoreSignerOn)
 	}
 	if did.Machines > 0 {
-		c.Notef("machines that this person still owns: %d; fleet transfer gives the machines to somebody else", did.Machines)
+		c.Notef("machines that this person still owns: %d; to give them to somebody else, use fleet transfer", did.Machines)
 	}
 	return nil
 }

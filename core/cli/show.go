@@ -112,8 +112,8 @@ func describe(out *command.Text, m wire.Machine) error {
 		row("log", "requested at %s, not uploaded yet", at)
 	}
 	if m.CloneSuspected {
-		row("clone", "two machines use this credential, probably because a disk was copied. Run fleet")
-		w.Printf("%-12s %s\n", "", "rotate. The first machine to check keeps the credential. Install the other one again.")
+		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate.")
+		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Install the other one again.")
 	}
 	return flush()
 }

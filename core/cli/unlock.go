@@ -23,7 +23,7 @@ person is unlocked. --keep names keys that stay nevertheless.
 created after that time, and their open invitations.`,
 		Flags: append(command.JSONFlags(false),
 			&ufcli.StringFlag{Name: "since", Usage: "remove the keys that were added since `TIME`: 2d, or 2026-01-31T08:00:00Z"},
-			&ufcli.StringSliceFlag{Name: "keep", Usage: "`FINGERPRINT` of a key that --since does not remove; may be given more than once"}),
+			&ufcli.StringSliceFlag{Name: "keep", Usage: "with --since, keep the key with this `FINGERPRINT`; may be given more than once"}),
 		Run: personUnlock}
 }
 

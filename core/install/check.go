@@ -141,7 +141,7 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 			}
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return id, fault.New(fault.NotYet, "no_check", "the agent runs, but the plane has not answered a check: %w", last).
-					WithHint("check that the machine can connect to %s, and then run this again; fleet install --proxy URL gives the machine a proxy", r.PlaneURL)
+					WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL", r.PlaneURL)
 			}
 			return id, ctx.Err()
 		case <-time.After(wait):

@@ -81,7 +81,7 @@ func choose(all []installed, l operator.Link) (string, error) {
 	case l.Machine == "" && len(all) == 1:
 		return all[0].scope, nil
 	case l.Machine == "":
-		return "", fault.New(fault.Refused, "two_installations", "the account has two installations, one in each scope").
+		return "", fault.New(fault.Refused, "two_installations", "the account has two installations, one with scope user and one with scope system").
 			WithHint("choose one with --scope, or remove one with fleet uninstall")
 	}
 	scope, best := "", 0

@@ -305,7 +305,7 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 // installer does not repair this automatically.
 func (r *run) credentialLost() error {
 	return fault.New(fault.Refused, "credential_lost",
-		"%s is admitted as %s, but the machine no longer has its working credential", r.o.Host, r.admitted.Machine).
+		"%s is admitted as %s, but it no longer has a working credential", r.o.Host, r.admitted.Machine).
 		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", r.admitted.Machine)
 }
 

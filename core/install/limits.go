@@ -48,7 +48,7 @@ func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed boo
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
 	if !strings.Contains(string(out), "DefaultLimit") {
-		r.Notef("cannot read the limits of the login or of systemd; the limits of the service stay as they are")
+		r.Notef("cannot read the resource limits of the SSH login or of systemd; the limits of the service stay as they are")
 		return false, nil
 	}
 	if lines := higherLimits(string(out)); lines != "" {

@@ -181,7 +181,7 @@ func (r *run) mayUninstall(ctx context.Context, acceptLostWork bool) (err error)
 // --runtime. Such a directory can contain other files.
 func (r *run) removeOwnFiles(ctx context.Context) (bool, string, error) {
 	if path.Base(path.Dir(r.dirs.Data)) != "fleet-agent" {
-		return true, r.dirs.Data + " stays, because it is a custom directory that may contain other files; remove it yourself", nil
+		return true, r.dirs.Data + " was not removed, because it is a custom directory that may contain other files; remove it yourself", nil
 	}
 	return r.removeFiles(ctx)
 }

@@ -61,7 +61,7 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 	if r.Agree == nil {
 		return nil
 	}
-	yes, err := r.Agree(ctx, state+".", "That plane will lose the machine. Its workspaces and sessions stay.", "Move it to "+r.PlaneURL)
+	yes, err := r.Agree(ctx, state+".", "That plane will lose the machine. The machine keeps its workspaces and sessions.", "Move it to "+r.PlaneURL)
 	if err == nil && !yes {
 		return refusal
 	}

@@ -94,10 +94,10 @@ func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	switch {
 	case !strings.Contains(login, ":unconfined_t"):
-		return wire.StepWarn, "SELinux confines the account as " + login + ", so it may block the agent's programs and socket",
+		return wire.StepWarn, "SELinux confines the account as " + login + ", which might block the agent's programs and socket",
 			"use an unconfined account, or install anyway and then allow the operations that SELinux denied; to list them, run: sudo ausearch -m avc -ts recent"
 	case scope == place.System && !strings.Contains(env, ":bin_t"):
-		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the type bin_t but has " + env, "sudo restorecon /usr/bin/env"
+		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " + env, "sudo restorecon /usr/bin/env"
 	}
 	return wire.StepOK, "enforcing, and the account is unconfined; fleet has not been tested with SELinux", ""
 }

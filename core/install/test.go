@@ -201,7 +201,7 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	case err == nil:
 		t.add("sftp", wire.StepOK, begin, "", "")
 	case f.Code == "sessions_exhausted":
-		t.add("sftp", wire.StepWarn, begin, "the server allows only one session, so uploads share it with the shell commands", "set MaxSessions to 10, the default, for faster uploads")
+		t.add("sftp", wire.StepWarn, begin, "the server allows only one session per connection, so uploads share it with the shell commands", "set MaxSessions to 10, the default, for faster uploads")
 	default:
 		t.add("sftp", wire.StepWarn, begin, "no SFTP ("+f.Msg+"), so uploads use cat", "")
 	}

@@ -84,7 +84,7 @@ func (r *run) whyRecordStays(ctx context.Context, was admission) string {
 	id, _, err := r.askAgent(ctx)
 	checks := err == nil && id.Row != nil && id.Row.Fresh
 	if row.CloneSuspected || Running(row) && !checks {
-		return "a copy of this machine seems to run on another host; if none does, run: fleet delete " + was.machine
+		return "a copy of this machine seems to run on another host; if there is no such copy, run: fleet delete " + was.machine
 	}
 	return ""
 }

@@ -143,7 +143,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
 	case r.found.held == unreadable:
-		return doc, fault.New(fault.Refused, "held", "a version is excluded from automatic updates, but fleet cannot read which version from %s",
+		return doc, fault.New(fault.Refused, "held", "cannot read a version from %s, the file that says which version automatic updates must skip",
 			path.Join(r.dirs.Data, place.HeldFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
 	case r.found.held == art.ID:
 		return doc, fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", art.Manifest.Version).

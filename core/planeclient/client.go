@@ -296,7 +296,7 @@ func (c *Client) unreachable(err error) error {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		e.Hint = "check on the plane's host that planed is running: planed status --data DIR"
+		e.Hint = "on the plane's host, check that planed is running: planed status --data DIR"
 	case errors.As(err, &unknown):
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is not signed by this plane's root: another server may have answered; if the root has changed, log in again with --ca-pin"

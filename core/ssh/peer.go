@@ -109,7 +109,7 @@ func (p *Peer) pinnedTypes() string {
 func (p *Peer) noCommonAlgorithm(text string) error {
 	if len(p.pins) == 0 {
 		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.Place, text).
-			WithHint("add a type that the server offers to HostKeyAlgorithms")
+			WithHint("add one of the server's host key types to HostKeyAlgorithms")
 	}
 	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.Place, p.pinnedTypes(), text).
 		WithHint("%s", p.pinAgain())

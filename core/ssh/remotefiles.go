@@ -50,7 +50,7 @@ echo changed`
 // because agentd removes all temporary files when it starts, including ones still being written.
 func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
 	if len(content) > maxInput || len(content) == 0 {
-		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have 1 to %d", p, len(content), maxInput)
+		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have between 1 and %d bytes", p, len(content), maxInput)
 	}
 	dirMode := "077"
 	if root {

@@ -395,7 +395,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	switch {
 	case err != nil:
 	case count == 0 || first >= f.count || count > f.count-first:
-		err = malformed("a range of %d blocks from block %d exceeds the size of file %d", count, first, id)
+		err = malformed("a range of %d blocks starting at block %d is empty or goes past the end of file %d", count, first, id)
 	case t == Keep && first+count > f.hashed:
 		err = malformed("the sender skipped block %d as unchanged before it had received the hash of that block", first)
 	}

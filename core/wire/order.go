@@ -62,7 +62,7 @@ var (
 	errOrder         = errors.New("it is not a valid order")
 	errOrderLong     = fmt.Errorf("the order is longer than %d KiB", MaxOrderText>>10)
 	errOrderID       = errors.New("the ID of an order must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
-	errOrderKey      = errors.New("the key of --replaces must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
+	errOrderKey      = errors.New("the value of --replaces must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-', and begin with a letter or digit")
 	errOrderCommand  = errors.New("the order has no command")
 	errOrderZeroByte = errors.New("an argument or a variable contains a zero byte")
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")

@@ -256,7 +256,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 			changes = 1
 		}
 		if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
-			return &limitedError{wait, "too many changes in this login session, with this key or token, or by this person"}
+			return &limitedError{wait, "this login session, key, token or person has made too many changes"}
 		}
 	}
 	return rt.handle(a, c)

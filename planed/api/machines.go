@@ -121,7 +121,7 @@ func checkLabels(set map[string]string, remove []string) error {
 			return bad("label %.64q: %s", k, wire.ErrName)
 		}
 		if _, ok := set[k]; ok {
-			return bad("label %s is both set and removed", k)
+			return bad("label %s cannot be both set and removed in one request", k)
 		}
 	}
 	return nil

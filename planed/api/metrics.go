@@ -125,7 +125,7 @@ var statGauges = []struct {
 			}
 			return 0
 		}},
-	{prometheus.NewDesc("fleet_store_flush_age_seconds", "Time since the store last wrote the times of checks to its file.", nil, nil),
+	{prometheus.NewDesc("fleet_store_flush_age_seconds", "Time since the store last wrote check timestamps to its file.", nil, nil),
 		func(s store.Stats, now time.Time) float64 {
 			if s.LastFlush.IsZero() {
 				return 0
@@ -182,7 +182,7 @@ type pending struct {
 }
 
 var pendingDesc = prometheus.NewDesc("fleet_rotations_pending",
-	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep checking without progress (stuck).",
+	"Machines that were asked to rotate and have not done so yet (requested), machines with a staged generation (staged), and machines in either state that keep sending checks but do not finish the rotation (stuck).",
 	[]string{"state"}, nil)
 
 func (*pending) Describe(ch chan<- *prometheus.Desc) { ch <- pendingDesc }

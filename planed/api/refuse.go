@@ -42,7 +42,7 @@ var (
 	errForbidden    = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: "this request is not allowed with your role or token"}}
 	errTouch        = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeTouchRequired,
 		Message: "this plane requires a touch of your security key to admit a machine",
-		Hint:    "create a key with ssh-keygen -t ed25519-sk, register it with fleet person key add, load it into ssh-agent, and try again one hour later"}}
+		Hint:    "create a key with ssh-keygen -t ed25519-sk, register it with fleet person key add, and load it into ssh-agent; the new key can admit machines one hour after you register it"}}
 	errTooLarge = &refusal{http.StatusRequestEntityTooLarge, wire.ErrorDetail{Code: wire.CodeTooLarge, Message: "the body of the request is too large"}}
 	errShed     = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}}
 )

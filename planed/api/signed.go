@@ -80,7 +80,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, nil
 	}
 	if req.Drill {
-		return nil, bad("signed material cannot be rotated in a drill")
+		return nil, bad("the plane's URL and trust roots cannot be rotated in a drill")
 	}
 	if given.IsZero() {
 		if req.Action == wire.RotationAbort {
@@ -126,7 +126,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	// owner could change the URL or the trust roots.
 	all, _, err := a.Store.Persons(c.ctx(), a.Now())
 	if err == nil && !slices.ContainsFunc(all, func(p store.PersonInfo) bool { return p.Name == person && p.Role == wire.RoleOwner }) {
-		err = conflict("the statement is signed with the key %s of %s, who is not an owner", key, person)
+		err = conflict("the key that signed the statement belongs to %[2]s, who is not an owner (key: %[1]s)", key, person)
 	}
 	return &signing, err
 }

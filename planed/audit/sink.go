@@ -126,7 +126,7 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 			// Check that e continues the hash chain in the file, because a failover to a lagging standby database can
 			// lose entries while the plane is running.
 			if hash != "" && e.Prev != hash && s.file {
-				err = fmt.Errorf("entry %d of the audit log does not follow entry %d of the copy: the store has lost entries; move the copy away and restart planed", e.Seq, next)
+				err = fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file: the store has lost entries; move that file away and restart planed", e.Seq, next)
 				break
 			}
 			var b []byte

@@ -28,14 +28,14 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	f := fault.New(fault.Failure, "inconsistent", "%w", damage)
 	const rest = "keys and certificates are not affected, because they are in other files; the rest of the store must come from a backup"
 	if r.FirstEntry == 0 {
-		return f.WithHint("no audit entry can be saved\n%s: see planed help restore", rest)
+		return f.WithHint("no audit entry can be recovered\n%s: see planed help restore", rest)
 	}
 	return f.WithHint("%s:\n  planed audit export --data %s %s\n%s:\n  planed restore --data %[2]s --replay-audit %[3]s BACKUP",
 		remainsWords(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
 }
 
 func remainsWords(r store.Remains) string {
-	words := fmt.Sprintf("the audit entries %d to %d can be saved", r.FirstEntry, r.LastEntry)
+	words := fmt.Sprintf("the audit entries %d to %d can be recovered", r.FirstEntry, r.LastEntry)
 	if r.LostEnd {
 		return words + ", but later ones may be lost, including any deletions and locks that they recorded"
 	}

@@ -115,7 +115,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 	stored("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
 	stored("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
 	if s.Notify != "" {
-		line("notify", "the program has failed: %s", s.Notify)
+		line("notify", "the --notify program has failed: %s", s.Notify)
 	}
 	if s.AuditSink != "" {
 		line("audit_sink", "%s", s.AuditSink)
@@ -260,7 +260,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "replay-audit", Usage: "apply the deletions and locks made since the backup, from `FILE`, a copy of the audit log"},
+			&cli.StringFlag{Name: "replay-audit", Usage: "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"},
 			&cli.BoolFlag{Name: "database-lost", Usage: "continue even if the plane's PostgreSQL database cannot be marked as retired"},
 			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
 		Run: func(ctx context.Context, c *command.Call) error {
@@ -300,7 +300,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 		line("cancelled", "%d orders, because they may have run since the backup was made", r.Orders)
 	}
 	if p := r.Replayed; p == nil {
-		line("replayed", "nothing: machines and tokens deleted since the backup work again, and people locked since the backup are unlocked")
+		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and people who were locked after it are unlocked")
 	} else {
 		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.UTC().Format(time.RFC3339))
 		for _, part := range []struct {
@@ -312,7 +312,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 			}
 		}
 		for _, l := range p.Lost {
-			line("lost", "%s %s: %s; if it has not reconnected after ten minutes, delete it (if fleet ls lists it) and install it again", l.Machine, l.Name, l.Why)
+			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)", l.Machine, l.Name, l.Why)
 		}
 		for _, n := range p.NotApplied {
 			line("not applied", "entry %d, %s of %s: %s", n.Seq, n.Action, n.Subject, n.Why)
@@ -328,7 +328,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 		line("database", "unavailable; if it comes back, drop it before you start a replica")
 	}
 	if r.Database != "" {
-		line("next", "the store is a file now; for replicas, move it to a new database with planed migrate --from")
+		line("next", "the store is now a file; to run replicas, move the store to a new database with planed migrate --from")
 	}
 	if audit != "" {
 		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)

@@ -87,5 +87,5 @@ func printCounts(out *command.Text, r *migrate.Report) {
 			out.Printf("%-14s %10d %10d\n", t.Table, t.Source, t.Target)
 		}
 	}
-	out.Printf("All records are equal. The audit chain is valid up to entry %d.\n", r.Head.Seq)
+	out.Printf("All copied records match the source. The audit chain is valid up to entry %d.\n", r.Head.Seq)
 }

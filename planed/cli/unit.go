@@ -17,7 +17,7 @@ const serviceDir = "/var/lib/fleet"
 // unitHint suggests a fix if the systemd sandbox in contrib/units/planed.service may have caused err. Otherwise
 // it returns "".
 func unitHint(err error) string {
-	const add = "run systemctl edit planed, and add below [Service]:\n"
+	const add = "run systemctl edit planed, and add the following to the [Service] section:\n"
 	denied, missing := errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist)
 	if op, ok := errors.AsType[*net.OpError](err); ok && denied && op.Op == "listen" && op.Net == "tcp" {
 		return "for a port below 1024, " + add + "AmbientCapabilities=CAP_NET_BIND_SERVICE\nCapabilityBoundingSet=CAP_NET_BIND_SERVICE"

@@ -38,7 +38,7 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
-			WithHint("restore it from a backup; before that, see what can be salvaged: planed check --data %s", command.Quote(dir))
+			WithHint("run planed check --data %s to see what can be recovered, then restore the store from a backup", command.Quote(dir))
 	}
 	if errors.Is(err, bolt.ErrFenced) {
 		return nil, fault.Of(err).WithHint("finish the move: planed migrate --from %s --postgres-dsn-file FILE", command.Quote(dir))

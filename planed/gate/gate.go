@@ -328,7 +328,7 @@ func (m Material) Prove(ctx context.Context, retired int64) error {
 func (g *Gate) Erase(keep int64) error {
 	t := g.token(keep)
 	if t == nil {
-		return fmt.Errorf("version %d of the gate token is not in the files", keep)
+		return fmt.Errorf("version %d of the gate token is in neither the primary nor the secondary token file", keep)
 	}
 	f, err := g.Read()
 	if err != nil {

@@ -59,7 +59,7 @@ func Create(ctx context.Context, uri string) (crypto.Signer, error) { return ope
 
 func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 	if strings.Contains(uri, "pin-value=") {
-		return nil, fault.Usagef("the PIN of a token must not be in its URI").WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
+		return nil, fault.Usagef("the PIN of a hardware token must not be in its URI").WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
 	}
 	k, err := fromToken(ctx, uri, create)
 	if err != nil {
@@ -67,7 +67,7 @@ func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 	}
 	pub, ok := k.Public().(*ecdsa.PublicKey)
 	if !ok || pub.Curve != elliptic.P256() {
-		return nil, errors.New("the key in the token is not ECDSA P-256")
+		return nil, errors.New("the key in the hardware token is not ECDSA P-256")
 	}
 	return k, nil
 }

@@ -99,7 +99,7 @@ func run(ctx context.Context, o Options, to string, f func(*move, context.Contex
 		return nil, err
 	}
 	if err = f(m, ctx); err != nil && fault.Of(err).Hint == "" {
-		err = fault.Of(err).WithHint("nothing is lost; remove the cause and run the same command again")
+		err = fault.Of(err).WithHint("nothing is lost; fix the cause of this error and run the same command again")
 	}
 	return &m.report, err
 }

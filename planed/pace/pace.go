@@ -121,7 +121,7 @@ func (p *Pacer) Step(ctx context.Context) {
 	})
 	if err != nil {
 		if !p.unsaved && ctx.Err() == nil {
-			p.Log.Warn("cannot record the check interval, and therefore cannot lengthen it", "error", err.Error())
+			p.Log.Warn("cannot lengthen the check interval, because it cannot be saved", "error", err.Error())
 		}
 		if p.unsaved {
 			known = p.last

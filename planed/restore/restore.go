@@ -187,7 +187,7 @@ func bring(o Options) (tmp string, r *Report, err error) {
 		return "", nil, fmt.Errorf("cannot read the backup's checksum: %w", err)
 	default:
 		if words := strings.Fields(string(want)); len(words) == 0 || !strings.EqualFold(words[0], hex.EncodeToString(sum.Sum(nil))) {
-			return "", nil, fault.New(fault.Refused, "backup_altered", "the checksum of %s does not match %s", o.Backup, o.Backup+SumSuffix)
+			return "", nil, fault.New(fault.Refused, "backup_altered", "the checksum of %s does not match the one in %s", o.Backup, o.Backup+SumSuffix)
 		}
 		r.Checked = true
 	}

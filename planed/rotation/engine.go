@@ -166,7 +166,7 @@ func (e *Engine) reload(ctx context.Context) error {
 		return err
 	}
 	if len(versions) == 0 {
-		return fmt.Errorf("the plane accepts none of the versions of the %s material on this host", e.Kind)
+		return fmt.Errorf("this host has no version of the %s material that the plane accepts", e.Kind)
 	}
 	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
 	e.reported = time.Time{}

@@ -239,7 +239,7 @@ func (s *Server) sinkFits() error {
 			return nil
 		case e.Seq > last.Seq:
 			return fault.New(fault.Refused, "audit_truncated", "the entries %d to %d of the audit log were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
-				WithHint("append them from the output of planed audit export, or move %s away so that planed starts a new copy", s.opts.AuditSink)
+				WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", s.opts.AuditSink)
 		}
 	}
 	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is missing or different in the store, which ends at entry %d",

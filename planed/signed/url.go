@@ -278,7 +278,7 @@ func (u *URL) Only(version int64) bool {
 // Check returns an error if a rotation to the URL in the statement could not succeed.
 func (u *URL) Check(st *wire.Statement) error {
 	if st.URL == u.Current() {
-		return fmt.Errorf("the plane is already at %s", st.URL)
+		return fmt.Errorf("the URL of the plane is already %s", st.URL)
 	}
 	return u.Names(st)
 }

@@ -105,7 +105,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		done.Title, done.Machine = "Admitted", did.Row.ID
 		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
 		if p.nameIsTaken(r, did.Row) {
-			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or run: fleet rename " + did.Row.ID + " NAME"
+			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
 		}
 	}
 	p.show(w, http.StatusOK, done)

@@ -95,7 +95,7 @@ func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 		sel.NamePrefix, sel.Prefix = "", out.Name
 	}
 	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
-		return out, &refusal{http.StatusBadRequest, "Labels must have the form env=prod,role!=db."}
+		return out, &refusal{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db."}
 	}
 	if out.Machines, out.Next, err = p.find(r.Context(), sel, after, pageRows); out.Next != "" {
 		out.Next = nextPage(r, "after", out.Next)

@@ -187,10 +187,10 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	switch {
 	case late:
 		return sdk.Description{}, c.problem(CodeSlow, path, "", "did not print its description within %s", allowed).
-			WithHint("the file may not be a fleet plugin")
+			WithHint("check that the file is a fleet plugin")
 	case p.state != nil && len(text) <= sdk.MaxDescription:
 		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), lastWords(words.String())).
-			WithHint("the file may not be a fleet plugin, or it needs a newer SDK")
+			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
 	d, err := sdk.ParseDescription(bytes.TrimSpace(text))
 	if err == nil && d.FileName() != file {
@@ -198,7 +198,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	}
 	if err != nil {
 		return sdk.Description{}, c.problem(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).
-			WithHint("the file may not be a fleet plugin")
+			WithHint("check that the file is a fleet plugin")
 	}
 	return d, nil
 }

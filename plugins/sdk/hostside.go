@@ -104,9 +104,9 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 	}
 	switch {
 	case c.AsRoot:
-		return fmt.Errorf("%w: commands may run as root only after a person asked for a change", ErrDenied)
+		return fmt.Errorf("%w: a plugin can run commands as root only after a person has asked for a change to the machine", ErrDenied)
 	case len(c.Stdin) > 0:
-		return fmt.Errorf("%w: commands may receive standard input only after a person asked for a change", ErrDenied)
+		return fmt.Errorf("%w: a plugin can send standard input to commands only after a person has asked for a change to the machine", ErrDenied)
 	case !m.desc.Allows(c.Argv):
 		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.desc.FileName(), c.Argv)
 	}

@@ -205,7 +205,7 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 		}
 	}
 	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
-		return e, fault.Usagef("%s describes itself as %s; --with accepts only a probe or a service manager, and its file must have the name that it reports", path, d.FileName())
+		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only a probe or a service manager whose file name is the reported name", path, d.FileName())
 	}
 	return e, nil
 }

@@ -109,7 +109,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		if o.Name != m.Name {
 			r.noteNamesakes(ctx, at, o.Name)
 		}
-		return fanout.Outcome{Changes: changes, Words: "is " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
+		return fanout.Outcome{Changes: changes, Words: "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
 	}
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	r.noteNamesakes(ctx, at, o.Name)

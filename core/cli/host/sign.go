@@ -58,7 +58,7 @@ func signStatementCommand(b Build) *command.Command {
 				}
 				what = "the plane's root is " + pin
 			}
-			c.Notef("signing with %s: %s (version %d, for the machines that reach the plane at %s)", ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
+			c.Notef("using the key %s to sign the statement that %s (version %d, for the machines that reach the plane at %s)", ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
 			sig, err := artifact.Sign(text, key, wire.NamespaceMaterial)
 			if err != nil {
 				return err

@@ -123,7 +123,7 @@ func Selectors() []ufcli.Flag {
 func (s Spec) Flags() []ufcli.Flag {
 	f := Selectors()
 	if s.Destructive {
-		f = append(f, &ufcli.BoolFlag{Name: "yes", Usage: "confirm the machines that a selector or --all selects"})
+		f = append(f, &ufcli.BoolFlag{Name: "yes", Usage: "confirm the command when you use a selector or --all"})
 	}
 	f = append(f, &ufcli.BoolFlag{Name: "dry-run", Usage: "only list the machines"})
 	if s.Cheap {
@@ -137,7 +137,7 @@ func (s Spec) Flags() []ufcli.Flag {
 var withoutSSH = map[string]string{
 	"exec":      "fleet order submit MACHINE -- CMD",
 	"logs":      "fleet logs MACHINE --request --wait",
-	"update":    "run the file from fleet artifact bundle on the machine",
+	"update":    "create a bundle with fleet artifact bundle, then run it on the machine",
 	"rollback":  "run agentd update with an older bundle on the machine",
 	"uninstall": "run agentd uninstall on the machine",
 	"signers":   "run agentd signers on the machine",

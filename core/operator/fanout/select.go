@@ -307,7 +307,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
 		// The linked machine was renamed, and another machine has its old name.
-		return Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: it means the machine %s at the plane, but %s in the links on this computer", word, m.ID, l.Machine).
+		return Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", word, m.ID, l.Machine).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
 		return ofLink(l), nil

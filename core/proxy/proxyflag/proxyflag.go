@@ -19,7 +19,7 @@ import (
 // With appends the proxy flags, which Read parses.
 func With(flags []ufcli.Flag) []ufcli.Flag {
 	return append(flags,
-		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy; use off for no proxy, or login to take HTTPS_PROXY from the account's login environment"},
+		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment"},
 		&ufcli.StringFlag{Name: "proxy-file", Usage: "`FILE` with a proxy URL that contains a password, or - for standard input"},
 		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment"})
 }

@@ -52,7 +52,7 @@ func ReadKnownHosts(files []string, name string) ([]Line, error) {
 		lines, err := readKnownHosts(file, name)
 		if err != nil {
 			return nil, fault.New(fault.HostKey, "known_hosts_unreadable", "cannot read known hosts: %w", err).
-				WithHint("the file might revoke the host's key: repair it or make it readable, or leave it out of UserKnownHostsFile and GlobalKnownHostsFile")
+				WithHint("fleet must read this file, because it might revoke the host's key; repair the file, make it readable, or remove it from UserKnownHostsFile and GlobalKnownHostsFile")
 		}
 		out = append(out, lines...)
 	}

@@ -188,11 +188,11 @@ func (v *inputs) anchor(name string, user bool) (string, error) {
 	case !user && !strings.HasPrefix(name, "~"):
 		return v.systemDir + "/" + name, nil
 	case !user || !filepath.IsAbs(home):
-		return "", errNotCached("the configuration has an Include from an unknown home directory")
+		return "", errNotCached("the configuration includes a file from a home directory whose path fleet does not know")
 	case name == "~" || strings.HasPrefix(name, "~/"):
 		return home + name[1:], nil
 	case strings.HasPrefix(name, "~"):
-		return "", errNotCached("the configuration has an Include from another account's home directory")
+		return "", errNotCached("the configuration includes a file from another account's home directory")
 	}
 	return home + "/.ssh/" + name, nil
 }

@@ -181,7 +181,7 @@ func (v *inputs) stat(name string) error {
 	}
 	s, ok := stampOf(st)
 	if !ok {
-		return errNotCached("cannot identify files on this file system")
+		return errNotCached("this file system does not report inode numbers")
 	}
 	v.stamps[name] = s
 	return nil
@@ -307,7 +307,7 @@ func (v *inputs) read(path string) ([]byte, error) {
 	}
 	s, ok := stampOf(st)
 	if !ok {
-		return nil, errNotCached("cannot identify files on this file system")
+		return nil, errNotCached("this file system does not report inode numbers")
 	}
 	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	switch {

@@ -256,7 +256,7 @@ func (s *Store) load(rows *loader) (err error) {
 		switch p := recover().(type) {
 		case nil:
 		case interface{ Addr() uintptr }:
-			err = errors.New("the system cannot read a part of it")
+			err = errors.New("the operating system cannot read part of the file")
 		default:
 			panic(p)
 		}

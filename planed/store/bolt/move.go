@@ -19,7 +19,7 @@ const formatFence = 1000
 var metaFence = []byte("fence")
 
 // ErrFenced is the error for opening a fenced file without Options.Fenced or Options.Backup.
-var ErrFenced = errors.New("the plane has moved from this file to PostgreSQL")
+var ErrFenced = errors.New("the store has moved from this file to PostgreSQL")
 
 // FenceOf returns a file's fence token, or "" if the file is not fenced.
 func FenceOf(path string) (token string, err error) {

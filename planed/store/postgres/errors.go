@@ -20,7 +20,7 @@ import (
 // These errors explain why a plane cannot use a database.
 var (
 	ErrEmpty   = errors.New("the database holds no plane")
-	ErrMoving  = errors.New("planed migrate is moving the plane, or was interrupted")
+	ErrMoving  = errors.New("planed migrate is moving the plane's store, or was interrupted")
 	ErrLeft    = errors.New("the plane no longer uses this database")
 	ErrForeign = errors.New("the database belongs to another plane")
 )
@@ -44,7 +44,7 @@ func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 
 // remedies holds advice for the usual mistakes in a new database, by SQLSTATE.
 var remedies = map[string]string{
-	"42501": "; the plane's role must own the database or the schema",
+	"42501": "; the plane's PostgreSQL role must own the database or the schema",
 	"3F000": "; create the schema that search_path names",
 }
 

@@ -115,7 +115,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
 	}
 	out := sdk.Rendered{Unit: j.Label, Caveats: []string{
-		"Even after an explicit stop, launchd starts the agent again at the next login or boot, but the agent then sends nothing.",
+		"Even after an explicit stop, launchd starts the agent again at the next login or boot, but the agent then sends nothing to the plane.",
 		"This service manager was not tested on a Mac.",
 	}}
 	file := sdk.File{Mode: 0o644, Owner: s.User}
@@ -157,7 +157,7 @@ func check(s sdk.Spec) error {
 		}
 	}
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
-		return bad("the program is not an absolute path")
+		return bad("the path of the program is not absolute")
 	}
 	for _, v := range append([]string{s.LogFile}, s.Argv...) {
 		// XML 1.0 does not allow U+FFFE, U+FFFF or most control characters.

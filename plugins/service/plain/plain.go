@@ -127,7 +127,7 @@ func check(s sdk.Spec) error {
 		return bad("name %q", s.Name)
 	}
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
-		return bad("the program is not an absolute path")
+		return bad("the path of the program is not absolute")
 	}
 	for _, p := range []string{s.DataDir, s.LogFile, s.Latch} {
 		if !path.IsAbs(p) {

@@ -162,10 +162,10 @@ func check(s sdk.Spec) error {
 		return err
 	}
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
-		return bad("the program is not an absolute path")
+		return bad("the path of the program is not absolute")
 	}
 	if !path.IsAbs(s.Latch) {
-		return bad("the latch is not an absolute path")
+		return bad("the path of the latch file is not absolute")
 	}
 	for _, v := range append([]string{s.Latch, s.RuntimeDir}, s.Argv...) {
 		if !expressible(v) {

@@ -73,7 +73,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	v := version(string(r.Stdout))
 	d.Version = strconv.Itoa(v)
 	if v < oldest {
-		return sdk.Detection{Version: d.Version, Reason: fmt.Sprintf("systemd %d is older than %d", v, oldest)}, nil
+		return sdk.Detection{Version: d.Version, Reason: fmt.Sprintf("systemd %d is too old (version %d or newer is required)", v, oldest)}, nil
 	}
 	if f.Privilege == sdk.PrivilegeRoot || f.Privilege == sdk.PrivilegeSudo {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
