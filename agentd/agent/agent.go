@@ -349,16 +349,18 @@ func (a *Agent) setUp(ctx context.Context) error {
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
 	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
-	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then
-	// begins in the stopped state. Under any other service manager, a latch can only have been created after
-	// agentd started; stopIfLatched handles that case.
+	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then begins
+	// in the stopped state. With other service managers, `agentd run` exits earlier if the latch exists. A latch
+	// found here is then a new stop request, which stopIfLatched handles.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
 	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
-	if !a.underSystemd("system") { // a system service needs no such file: systemd always starts it with the account's current groups
+	// A system service needs no file that records the account's groups, because systemd always starts it with the
+	// current ones.
+	if !a.underSystemd("system") {
 		a.groups.File = filepath.Join(a.Dirs.Data, place.GroupsFile)
 	}
 	if a.Sockets == nil {

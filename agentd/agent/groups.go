@@ -34,7 +34,8 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 	}
 	a.exiting.Do(func() {
 		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
-		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600) // best effort: the file makes `agentd login` wait for the restart
+		// The file makes `agentd login` wait for the restart. Writing it is best effort.
+		os.WriteFile(filepath.Join(a.Dirs.Runtime, place.RestartingFile), nil, 0o600)
 		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
 	})
 	return true

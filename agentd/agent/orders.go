@@ -232,8 +232,8 @@ func (s *orderSessions) Look(id string) (state string, exit int) { return s.sess
 // Idle implements order.Sessions.
 func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }
 
-// existing wraps the journal file for commands other than `agentd run`. These commands may create a missing
-// journal but must not replace a damaged one. Only `agentd run` does that, at startup.
+// existing wraps the journal file for commands other than `agentd run`. These commands may create a missing journal,
+// but only `agentd run` may replace a damaged one, at startup.
 type existing struct{ order.Disk }
 
 // Replace implements order.File.

@@ -28,7 +28,7 @@ var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
 // interrupted by a restart, it simply arrives again.
 type answerer struct {
 	next chan request
-	echo atomic.Pointer[time.Time] // identifies the last request answered since agentd started; nil if none
+	echo atomic.Pointer[time.Time] // timestamp of the last request answered since agentd started; nil if none
 }
 
 type request struct {
@@ -38,8 +38,8 @@ type request struct {
 
 func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
 
-// offer replaces the pending request. A nil time means that no request is open. Only the check
-// loop calls offer, so the send never blocks.
+// offer replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
+// request, and offer only drops the pending one. Only the check loop calls offer, so the channel send never blocks.
 func (w *answerer) offer(at *time.Time, lines int) {
 	select {
 	case <-w.next:

@@ -51,8 +51,8 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	}
 }
 
-// The number of copies is limited, because each copy uses memory of the agent. A new attempt of a
-// copy ends the previous attempt.
+// The number of copies in progress is limited, because each one uses memory in the agent. Retrying a copy ends its
+// previous attempt.
 func TestNumberOfCopiesIsLimited(t *testing.T) {
 	var c copies
 	var first *copyAttempt

@@ -70,8 +70,8 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 			return status(r)
 		}
 
-		// One client reads a piece each second. The others read nothing, or send one byte each
-		// second.
+		// One client reads one piece of its file per second. The other clients read nothing, or send only one byte
+		// per second.
 		steady := make(chan int64, 1)
 		{
 			c, r := ask("GET", "large", "")

@@ -10,7 +10,7 @@ import (
 // keeps queueing new connections. The rest are accepted connections that have not been read from yet.
 type Left []*os.File
 
-// Close closes the files that the restarted agentd does not use.
+// Close closes the files that remain in l. It skips those that were already taken as a listener or connection.
 func (l Left) Close() {
 	for i, f := range l {
 		if f != nil {

@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// swap keeps changing dir/swap between a symlink that leads out of the workspace and the
-// directory dir/real, until its standard input ends.
+// swap keeps replacing dir/swap until standard input ends. The path is alternately a symlink that leads out of the
+// workspace, and an ordinary directory (dir/real, renamed).
 func swap(dir string) {
 	over := make(chan struct{})
 	go func() { // this goroutine runs until the process exits

@@ -154,7 +154,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 			t.Errorf("wrote %q: %d %s", p, w.Code, w.Body)
 		}
 		if p == "link" {
-			continue // removing the link itself is allowed, because it is in the workspace
+			continue // removing the symlink itself is allowed, because it is in the workspace
 		}
 		if w := a.ask(a.mine, "DELETE", file(p)+"?recursive", ""); w.Code/100 == 2 {
 			t.Errorf("removed %q: %d", p, w.Code)

@@ -195,9 +195,9 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 	return s.stream(w, r, id, host, nil)
 }
 
-// stream upgrades the connection to the session's stream and hands it to the session host. `first` is the
-// beginning of the client's stream, if the request contained it. If the session host runs an older version that
-// cannot take over connections, agentd relays the bytes.
+// stream upgrades the connection to the session's stream and hands it to the session host. `first` holds the first
+// bytes of the client's stream, if the client sent them inside the HTTP request. If the session host runs an older
+// version that cannot take over connections, agentd relays the bytes.
 func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string, host *session.HostConn, first []byte) error {
 	nc, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -249,9 +249,9 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 }
 
 // handToHost passes a client's connection to the session host, along with the bytes already read from the client
-// (`read`). Older versions of the session host cannot take over a connection; for those, handToHost also returns the
-// start of the response, and the caller must relay the rest. If the session host hangs up, its session has just
-// finished. handToHost then reconnects until the session host has exited, and returns a nil HostConn.
+// (`read`). An older session host cannot take over a connection. In that case, handToHost also returns the first
+// bytes that the session host sent, and the caller must relay the stream. If the session host hangs up, its session
+// has just finished. handToHost then keeps reconnecting, and returns a nil HostConn once the session host has exited.
 func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()

@@ -62,7 +62,7 @@ func TestCrossedLimitIsReportedWithPauses(t *testing.T) { // R30
 
 func TestLastDoesNotWaitForMeasurement(t *testing.T) { // R17
 	r, _ := reader(&wire.Capacity{CPUs: 2})
-	r.Measure = func() (wire.Capacity, error) { return *r.Last(), nil } // a deadlock if Last waits
+	r.Measure = func() (wire.Capacity, error) { return *r.Last(), nil } // deadlocks if Last waits for the measurement
 	if r.Read(); r.Last().CPUs != 2 {
 		t.Fatal(r.Last())
 	}

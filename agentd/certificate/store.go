@@ -39,7 +39,7 @@ type Store struct {
 	held    [slots]*Held
 	damaged [slots]string
 	blocked error // why a file could not be read
-	tried   *Held // the staged key if its test connection has succeeded; otherwise nil
+	tried   *Held // the key in certificate.next if its test connection has succeeded; otherwise nil
 	spoilt  *Held // key that was refused in a handshake and needs a new certificate
 	problem string
 }

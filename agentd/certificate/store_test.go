@@ -129,9 +129,9 @@ func (p *plane) use(h *Held) {
 	}
 }
 
-// The test gets a first and a second key, renews their certificates, and returns to the bearer
-// token. It repeats this and lets the process die at each disk operation in turn. After each crash,
-// the key that the plane accepts must be on disk.
+// The test runs this sequence: get a key and renew its certificate, do the same with a second key, and return to the
+// bearer token. It repeats the sequence with a simulated crash at each disk operation in turn. After each crash, the
+// key that the plane accepts must be on disk.
 func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	finished := false

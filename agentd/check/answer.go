@@ -43,9 +43,9 @@ func (l *Loop) noteClock(err error) {
 	}
 }
 
-// unauthorized records that the plane refused a check with wire.CodeUnauthorized. It reports whether the plane
-// has said, in response to a gate token request, that this machine was deleted. A machine with an outdated gate
-// token has no other way to find out, because all its checks fail as unauthorized.
+// unauthorized records that the plane refused a check with wire.CodeUnauthorized. It reports whether an earlier
+// request for the gate token revealed that this machine was deleted. A machine with an outdated gate token can learn
+// of its deletion in no other way, because all its checks fail as unauthorized.
 func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,9 +84,9 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 			poke(l.work)
 			return idleWait
 		}
-		// Schedule the check that confirms the deletion. The returned wait counts from the start of this check, but
-		// the gap l.pace.doubt() counts from its answer, so add the time that this check took. That time is clamped,
-		// in case the clock was set during the check.
+		// Schedule the check that confirms the deletion. It must come at least l.pace.doubt() after this answer. The
+		// caller measures the returned wait from the start of this check, so add the duration of this check. The
+		// duration is clamped, in case the clock was set during the check.
 		return min(max(now.Sub(l.started), 0), l.pace.doubt()) + max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
 	case r.Code == wire.CodeBehind:
 		l.revokedAt = time.Time{}

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// paced returns the answer function of a fake plane that sets this interval, minimum gap and test
-// floor, in seconds.
+// paced returns the answer function for a fake plane. Its answers carry the given interval, minimum gap between
+// checks, and test floor (the lower minimum gap for test labs), all in seconds.
 func paced(interval, gap, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: interval, MinGapS: gap, TestFloorS: testFloor, Mark: "m", PlaneTime: time.Now()}, nil
@@ -54,8 +54,8 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 }
 
 func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
-	// The first answers have no test floor. The machine therefore knows that it is not in a lab, and ignores the test
-	// floor of later answers.
+	// Only a plane in a test lab sends a test floor, which allows faster checks. The first answers have none, so the
+	// machine knows that it is not in a lab, and ignores the test floor in later answers.
 	within(t, ok(30), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		p.set(paced(0.001, 0.001, 0.001))
@@ -65,7 +65,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 			t.Errorf("%d checks in ten minutes", more)
 		}
 	})
-	// In a lab, the floor is at least 100 ms.
+	// Even in a test lab, checks are at least 100 ms apart.
 	within(t, paced(0.001, 0.001, 0.001), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		if n := len(p.times()); n < 300 || n > 601 {
@@ -74,7 +74,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 	})
 }
 
-// A plane that was taken over reports every machine as deleted.
+// A compromised plane falsely reports every machine as deleted.
 func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
 	within(t, gone, func(l *Loop, p *fake) {
@@ -169,8 +169,7 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 	})
 }
 
-// The plane sends a time that is wrong by a century. Measured by that time, no certificate is
-// valid.
+// The plane reports a time that is wrong by a century. At that time, no certificate would be valid.
 func TestMachineReturnsAfterFalsePlaneTime(t *testing.T) { // R27
 	for _, lie := range []time.Duration{100 * 365 * 24 * time.Hour, -100 * 365 * 24 * time.Hour} {
 		withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
@@ -205,8 +204,8 @@ func TestGateTokenIsNotSentToUnprovenURL(t *testing.T) { // R26
 	})
 }
 
-// If a machine trusts the system's roots, a new owner of the previous URL's domain could receive the
-// machine's bearer token.
+// After the plane's URL changes, the machine sends its bearer token to the previous URL for only a month. The old
+// domain may get a new owner, who would receive the token if the machine trusts the system's root certificates.
 func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -155,8 +155,9 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, h *certificate.Held
 	if errors.As(err, &no) {
 		switch {
 		case no.Code == wire.CodeUnauthorized || no.Code == wire.CodeBehind || no.Code == wire.CodeRevoked:
-			// The plane refused either the key or the bearer token. The next check shows which, because it uses
-			// the same token. If that check is refused too, the machine tries its other credentials.
+			// The plane refused either the key or the bearer token. The next check uses the same token, and so shows
+			// which of the two was refused. If the plane refuses that check too, the machine tries its other
+			// credentials.
 			l.mu.Lock()
 			r.certificateRefused = true
 			l.mu.Unlock()

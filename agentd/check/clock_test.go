@@ -41,7 +41,7 @@ func (h *host) source() clock.Source {
 	}
 }
 
-// change calls f while the loop waits.
+// change waits until the check loop is idle, and then calls f with h.mu held.
 func (h *host) change(f func()) {
 	synctest.Wait()
 	h.mu.Lock()

@@ -22,8 +22,8 @@ import (
 // machine does not change.
 //
 // If `once` is true, the attacker accepts only one rotation to a new secret and one to a new key. If
-// it is false, the attacker accepts any number of them. The honest plane then recognizes the machine
-// only if it had accepted the machine's credential for a day before the attack (R21). Once the
+// it is false, any number of rotations is accepted. After such an attack, the real plane recognizes the machine
+// only if the machine's credential had been in use for a day before the attack (R21). Once the
 // machine has used a new key, the attacker no longer accepts a bearer token.
 type hostile struct {
 	*mathrand.Rand
@@ -116,9 +116,8 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 		Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
 }
 
-// A hostile plane cannot lock a machine out for good. The machine makes accepted checks again
-// within 12 hours after the plane is honest, or within about a day if the plane had reported that
-// the machine was deleted.
+// A hostile plane cannot lock a machine out for good. Once the plane is honest again, it accepts the machine's checks
+// within 12 hours. If the hostile plane reported the machine as deleted, this takes about a day.
 func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 	for seed := range uint64(16) {
 		once := seed%4 < 2

@@ -200,7 +200,7 @@ func (l *Loop) Status() *wire.LastCheck {
 	return &last
 }
 
-// Answered returns how long ago the plane last answered. ok is false if the plane has not answered since agentd
+// Answered returns how long ago the plane last accepted a check. ok is false if it has accepted none since agentd
 // started. Setting the clock does not change the result.
 func (l *Loop) Answered() (age time.Duration, ok bool) {
 	l.mu.Lock()
@@ -208,7 +208,7 @@ func (l *Loop) Answered() (age time.Duration, ok bool) {
 	return max(0, l.Clock.Elapsed()-l.okElapsed), !l.lastOK.IsZero()
 }
 
-// Fresh reports whether the plane has answered within the last two intervals plus 20 seconds.
+// Fresh reports whether the plane has accepted a check within the last two intervals plus 20 seconds.
 func (l *Loop) Fresh() bool {
 	age, ok := l.Answered()
 	l.mu.Lock()
@@ -461,8 +461,8 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	return out
 }
 
-// clip truncates a long text at a word boundary, and marks the cut. The plane removes network addresses from the text (R18), and
-// would not recognize half an address.
+// clip truncates a long text and appends an ellipsis. It cuts only between words, because the plane removes network
+// addresses from the text (R18) and would not recognize half an address.
 func clip(s string) string {
 	if len(s) <= wire.MaxBlockerText {
 		return s

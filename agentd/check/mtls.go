@@ -260,8 +260,9 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	return r.refusals <= 2
 }
 
-// bearerUnanswered records that a check with the bearer token got no answer. The plane may have received the
-// check and stopped accepting the certificate. The next check presents the certificate to find out.
+// bearerUnanswered records that a check with the bearer token got no answer. The plane may still have received that
+// check, in which case it no longer accepts the client certificate. To find out, the machine presents the certificate
+// in the next check.
 func (l *Loop) bearerUnanswered() {
 	if l.MutualTLS == nil {
 		return
@@ -405,8 +406,8 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, held 
 	}
 	cred, ok := l.Store.Present()
 	if !ok || !cred.Answers.Equal(*req.Rotate) {
-		// The presented bearer token predates the rotation request and so cannot satisfy it. Finish switching to that
-		// token first. The next rotation then creates a token that satisfies the request.
+		// The current bearer token was not created for this rotation request, so it cannot satisfy the request. First
+		// finish the switch to that token. The next rotation then creates a token for the request.
 		if h := certs.Current(); moved && h != nil {
 			return false, l.certify(ctx, client, h)
 		}

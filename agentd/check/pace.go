@@ -19,7 +19,7 @@ const (
 	// revokedGap is the minimum time between a `revoked` answer and the second one that confirms it. The checks
 	// stop only after that confirmation (R22).
 	revokedGap = time.Minute
-	labGap     = 6 // a test lab shortens revokedGap to this multiple of its floor
+	labGap     = 6 // in a test lab, labGap times the minimum time between checks replaces revokedGap
 )
 
 // pace decides when the next check is due. It holds the interval from the last
@@ -39,10 +39,10 @@ func newPace() pace {
 	return pace{interval: defaultInterval, floor: baseFloor, rand: rand.Float64}
 }
 
-// answered records the plane's answer and returns the time until the next check. If `lab` is true (a test lab),
-// the plane may lower the minimum time between checks. The wait is a random part of the interval after an
-// outage, after agentd starts, and after a large increase in the interval. These events can affect many
-// machines at once, and the random wait keeps their checks from arriving together (R19).
+// answered records the plane's answer and returns the time until the next check. If `lab` is true (a test lab), the
+// plane may lower the minimum time between checks. After an outage, the start of agentd, or a large increase in the
+// interval, the wait is a random fraction of the interval. These events can affect many machines at once, and the
+// random wait keeps their checks from arriving together (R19).
 func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	p.testFloor = 0
 	least := baseFloor

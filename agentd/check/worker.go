@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/agentd/plane"
 )
 
-// advanceGate continues a rotation of the gate token after an accepted check. After a refused
-// check, it finds out whether the gate token was the reason.
+// advanceGate continues a rotation of the gate token after an accepted check. After a refused check, it finds out
+// whether an outdated gate token caused the refusal.
 func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Lock()
 	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {

@@ -156,7 +156,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 			return err
 		}
 	}
-	// Run all local steps that can fail before asking a person for approval.
+	// Finish every local step that can fail, and only then ask a person for approval.
 	if err := e.place(bundle, machine != ""); err != nil {
 		return err
 	}
@@ -261,7 +261,7 @@ func (e *enrolling) writeSigners(keys []byte) error {
 		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
 		return nil
 	}
-	// Also remove the orders-only keys, because they were added by the signers that are being replaced.
+	// Also remove the keys that can sign only orders, because the signers that are being replaced added them.
 	err := durable.Remove(filepath.Join(e.dirs.Data, place.OrderSignersFile))
 	if err == nil {
 		err = durable.WriteFile(file, keys, 0o600)
@@ -389,7 +389,7 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 	return fault.New(fault.Refused, "service_manager", "%s", cmp.Or(why, err.Error())).WithHint("%s", hint)
 }
 
-// fitRuntime moves the runtime directory of a new service out of /run/user if systemd will not manage that service.
+// fitRuntime chooses a runtime directory outside /run/user if the service is new and systemd will not manage it.
 // `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))

@@ -15,7 +15,7 @@ import (
 func (e *enrolling) findDirs() error {
 	e.scope = place.User
 	if e.account.UID == 0 {
-		e.scope = place.System // root's user-scope services might run only while root is logged in
+		e.scope = place.System // a user-scope service of root might stop when root logs out
 	}
 	var err error
 	if d := e.String("data"); d != "" {
@@ -49,8 +49,8 @@ func (e *enrolling) findDirs() error {
 	return makeData(e.dirs.Data)
 }
 
-// refuseSecond returns an error if the account already has an agent, but only in the other scope (user or
-// system). Enrolling would register the same account as a second machine.
+// refuseSecond returns an error if the account has no agent in the chosen scope (user or system) but has one in the
+// other scope. Enrolling would register the same account as a second machine.
 func (e *enrolling) refuseSecond(f place.Facts) error {
 	registered := func(d place.Dirs) bool {
 		_, err := installation.ReadService(d.Data)

@@ -55,7 +55,8 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs)
 		if d.Runtime, err = filepath.Abs(d.Runtime); err != nil {
 			return err
 		}
-		// Use the path from the service record, because the service files contain that exact spelling.
+		// Use the data directory's path from the service record. It names the same directory, but is spelled exactly
+		// as in the service files.
 		if rec, err := installation.ReadService(d.Data); err == nil && sameFile(rec.DataDir, d.Data) {
 			d.Data = rec.DataDir
 		}
@@ -99,7 +100,7 @@ func maintainFrom(ctx context.Context, c *command.Call, d place.Dirs, dir string
 		cmd.Stdin = in // the bundle can be /dev/stdin
 	}
 	if !c.WantsJSON() {
-		cmd.Stderr = c.Stderr.Raw() // fleet-plugins escapes its output
+		cmd.Stderr = c.Stderr.Raw() // fleet-plugins has already escaped the control characters in its output
 	}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second

@@ -14,8 +14,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run.
-// Hosts that share a home directory also share the service files, so each tries to start every host's agent.
+// leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run. Hosts
+// that share a home directory also share the service files, so each host tries to start the agents of all the others
+// too.
 func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wire.ServiceRecord) (bool, error) {
 	if c.Getenv(socketsEnv) != "" { // a restart in place: the agent was already running on this host
 		return false, nil

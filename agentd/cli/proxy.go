@@ -96,9 +96,9 @@ func (p proxyPlan) advise(err error) error {
 	return err
 }
 
-// apply makes the change during an install, and reports the result with notef(). If a proxy detected in the
-// login environment does not work, the install continues: many proxies reach only the internet, and the plane
-// may be on the internal network.
+// apply makes the change during an install, and reports the result with notef(). If a proxy was only detected in the
+// login environment and cannot reach the plane, the install continues without it. Many proxies reach only the
+// internet, and the plane may be on the internal network.
 func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error {
 	if p.next == nil {
 		return nil

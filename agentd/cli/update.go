@@ -64,8 +64,8 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 		return err
 	}
 	current, installed := filepath.Join(e.dirs.Data, place.CurrentLink), enroll.CurrentVersion(e.dirs.Data)
-	// Also update if the `current` symlink already points to this bundle's version. That happens when
-	// Bundle.Place finds that the running version was altered or is no longer trusted.
+	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
+	// Bundle.Place switches the symlink when it finds that the running version was altered or is no longer trusted.
 	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}

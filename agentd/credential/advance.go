@@ -26,7 +26,7 @@ func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (mov
 		return false, err
 	}
 	// An install may replace the files while this request is in flight, so check afterwards that the store still
-	// holds the new credential.
+	// holds `target`.
 	err = r.Rotate(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
 	var b Behind
 	if err != nil && !(errors.As(err, &b) && b.Behind()) {
@@ -53,8 +53,9 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		return nil, s.wrote(err)
 	}
 	defer unlock()
-	// Another process may have changed the files: an install, or a second agentd running without the lock. If
-	// that process staged a secret, use it as the next generation; never replace it.
+	// Another process may have changed the files: an install, or a second agentd that runs without the
+	// single-instance lock. If that process wrote a secret to credential.next, use that secret as the next
+	// generation; never replace it.
 	lost := s.reload()
 	s.mu.Lock()
 	held, damaged, record, blocked := s.held, s.damaged, s.record, s.blocked
@@ -219,8 +220,8 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error 
 	if err := s.fs.Rename(tmp, names[i]); err != nil {
 		return err
 	}
-	// Remove tmp in case it still exists: if both names are links to the same file, rename(2) does nothing and keeps
-	// both.
+	// Remove tmp in case it still exists. If tmp and the destination are hard links to the same file, rename(2) does
+	// nothing and keeps both names.
 	if err := s.fs.Remove(tmp); err != nil {
 		return err
 	}
@@ -239,9 +240,9 @@ func (s *Store) keepLasting(c *Credential, damaged [slots]string) error {
 	return nil
 }
 
-// returnTo reinstates c, the credential in credential.lasting, as the current one. It deletes all later
-// credentials, which a plane restored from a backup no longer knows. The next call of prepare creates the
-// generation after c.
+// returnTo makes c, the credential in credential.lasting, the current credential again. It deletes all later
+// generations, because the plane was restored from a backup and no longer knows them. The next call of prepare
+// creates the generation after c.
 func (s *Store) returnTo(c *Credential, held [slots]*Credential, damaged [slots]string) error {
 	for _, i := range []slot{next, previous} {
 		if held[i] != nil {

@@ -170,7 +170,8 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 		return s.stageGate(m)
 	}
 	if last != nil {
-		// It is still unknown why the check was refused, so present the other gate token next.
+		// All requests failed, so the gate token may still be the cause of the refused check. If the machine has both
+		// a current and a new gate token, switch to the one that it did not present last.
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if g := &s.gates; g.next != nil && g.held != nil {

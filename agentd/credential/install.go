@@ -81,7 +81,7 @@ func checkPlane(p wire.CredentialPlane) error {
 // Results of Install.
 const (
 	Installed = "installed"
-	Same      = "same"     // this credential was installed already, or has been rotated since
+	Same      = "same"     // this credential was already installed; the machine may have rotated it since
 	Replaced  = "replaced" // this credential replaced an old one, such as that of a deleted machine
 )
 

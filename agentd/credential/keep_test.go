@@ -86,7 +86,7 @@ func TestTwoAgentsShareStagedSecret(t *testing.T) { // R21
 	}
 }
 
-// A process that cannot open files for a while keeps its identity.
+// If agentd cannot open files for a while, it keeps using the credential that it has in memory.
 func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	d, s, p := rotatedOnce(t)
 	d.Write(GateFile, []byte("3 "+secret.New("fg_").Reveal()+"\n"))

@@ -30,7 +30,7 @@ import (
 //     this file, and the plane cannot change it. The file is read again each time, so a removed key is no
 //     longer accepted.
 //   - It names the URL that this machine uses now, which proves that it is meant for this plane. As an
-//     exception, a machine installed after the change accepts a statement whose value it already uses.
+//     exception, a machine installed after the change accepts a statement whose URL or roots it already uses.
 //   - Its version is higher than the one that plane.json records for this kind of statement, so that an old
 //     statement cannot be replayed.
 //
@@ -56,7 +56,7 @@ import (
 //
 // Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky in two
 // cases. If the machine trusts the system's roots, the old domain may change hands, and its new owner can get a
-// trusted certificate. If the roots were replaced, the key of the old root may have leaked. Such a machine
+// trusted certificate. If the roots were replaced, the key of the old root may have leaked. In both cases, the machine
 // therefore stops asking the previous plane once askPreviousFor has passed since the change.
 
 // Names of files in the data directory.

@@ -121,9 +121,10 @@ func works(context.Context, Plane, *wire.Material) error { return nil }
 
 func wants(kind string, version int64) map[string]int64 { return map[string]int64{kind: version} }
 
-// The plane has changed its root and then its URL, and an install gives a new machine the new URL and both roots. The
-// statement about the new root names only the old URL. The machine must still accept that statement and drop the
-// retired root. But it must refuse a statement for the old URL that adds a root.
+// The plane replaced its root certificate and later changed its URL. A machine installed after that has the new URL,
+// and both the retired and the new root. The statement about the new root is addressed only to the old URL. The
+// machine must accept it anyway and drop the retired root. But it must refuse a statement that is addressed to the
+// old URL and adds a root.
 func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)
@@ -157,7 +158,8 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	if moved, err := s.AdvancePlane(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
 		t.Fatal(moved, err)
 	}
-	// If a later version names the URL that is already in use, the machine accepts it without testing the URL.
+	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
+	// the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeB, placeB))
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
 		t.Fatal(moved, err)
@@ -290,8 +292,9 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	}
 }
 
-// The machine stops presenting its bearer token to the previous plane after askPreviousFor, also if
-// agentd restarts. If the machine trusts only the plane's own roots, there is no such limit.
+// A machine that trusts the system's roots stops presenting its bearer token to the previous plane after
+// askPreviousFor, even if agentd restarts. There is no such limit if the machine trusts only the plane's own roots,
+// and they have not changed.
 func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 	dana := signer(t)
 	roots := rootPEM(t, true)
@@ -318,7 +321,8 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 	})
 }
 
-// A person replaces a root if its key has leaked. With that key, somebody can answer as the previous plane.
+// A person may have replaced a root because its key leaked, and anyone with that key can pose as the previous plane.
+// The machine therefore stops presenting its bearer token there after askPreviousFor.
 func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 	dana := signer(t)
 	roots := []string{rootPEM(t, true), rootPEM(t, true)}
@@ -437,8 +441,8 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				}
 				m := signed(t, by, namespace, st)
 				if by == dana && namespace == wire.NamespaceMaterial {
-					// The machine must not test the URL or roots of a statement for another plane. It can accept such
-					// a statement only if it already uses that URL or those roots, because then no test is needed.
+					// A statement for another plane must never lead to a test of its URL or roots. The machine may
+					// accept such a statement only if it already uses that URL or those roots, which needs no test.
 					rightful[m.Value] = len(st.Planes) > 1
 					said[kind][version] = st.Value()
 				}

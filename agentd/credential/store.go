@@ -292,9 +292,9 @@ func (s *Store) Accepted(c Credential, at time.Time) {
 	s.confirmLocked(Record{Machine: c.Machine, Generation: c.Generation, At: at})
 }
 
-// Confirmed records that the plane accepted the client certificate for the given key. `generation` is the
-// generation that the plane considers current. If the machine holds that generation's secret, Confirmed marks
-// the secret as accepted.
+// Confirmed records that the plane accepted the client certificate for the given key. `generation` is the bearer
+// token's current generation, according to the plane. If the machine holds the token of that generation, Confirmed
+// marks the token as accepted too.
 func (s *Store) Confirmed(machine string, generation int64, key string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,9 +14,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// disk is a simulated directory whose process can crash and whose disk can be full. After a crash,
-// files that were not synced are incomplete, and only the first few directory changes since the
-// last SyncDir remain.
+// disk is a simulated directory. It can simulate a full disk and a crash. After a crash, files that were not synced
+// are incomplete, and only a prefix of the directory changes since the last SyncDir remains.
 type disk struct {
 	now     map[string]*inode
 	durable map[string]*inode
@@ -271,7 +270,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 				s.Refused(c, code)
 			}
 		}
-		// Each request to rotate has its own time.
+		// Each rotation request gets its own timestamp.
 		asked := time.Unix(0, 0)
 		advance := func(rotate bool) {
 			if !rotate {

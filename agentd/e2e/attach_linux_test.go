@@ -99,8 +99,8 @@ func TestTerminalSession(t *testing.T) { // R34
 	typed.Close()
 }
 
-// fleet restores the settings of the person's terminal after a command with a terminal, no matter
-// how the command ends.
+// After a remote command that used a terminal, fleet restores the settings of the local terminal, no matter how the
+// command ended.
 func TestLocalTerminalIsRestored(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()

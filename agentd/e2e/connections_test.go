@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// cuttingDialer connects to the agent. It cuts the first len(cuts) connections, each after the
-// number of bytes in `cuts`. Later connections are not cut.
+// cuttingDialer connects to the agent. It closes the i-th connection after cuts[i] bytes have been read from it.
+// Connections after the first len(cuts) stay open.
 type cuttingDialer struct {
 	*machine
 	mu   sync.Mutex

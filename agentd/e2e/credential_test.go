@@ -76,7 +76,7 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	m, p, _ := installed(t)
 	p.Lock()
-	p.TestFloorS = 1 // agentd confirms a deletion after six times this floor, so after 6 s
+	p.TestFloorS = 1 // agentd waits six times TestFloorS (6 s) before it confirms a deletion
 	p.Unlock()
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })

@@ -54,7 +54,8 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	checkTokenRequired(t, doc.Listen, tok)
 
-	// The forward accepts only the caller's token, and the agent accepts only its own tokens.
+	// The forwarded port accepts only the token that was passed to `fleet forward`, and the agent's socket accepts
+	// only tokens that the agent created.
 	if resp, err := getStatus("tcp", doc.Listen, strings.TrimSpace(m.must("", "token")), nil); err != nil || resp.StatusCode != 401 {
 		t.Error(resp, err)
 	}

@@ -73,8 +73,8 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 
 func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 	m, p, _ := installed(t)
-	// The test holds the lock for which a starting agentd waits. At that point, agentd has already
-	// checked for the latch, but does not answer requests yet.
+	// The test holds the data directory's lock, so that the starting agentd has to wait for it. While agentd waits,
+	// it has already checked for the latch, but does not answer requests yet.
 	lock, err := os.OpenFile(m.data+"/lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		t.Fatal(err)

@@ -108,7 +108,7 @@ func (m *machine) killSessionHosts() {
 		}
 		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); err != nil && pid > 1 {
 			kids, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-			syscall.Kill(pid, syscall.SIGKILL) // the host dies first, so that it cannot record the exit of its command
+			syscall.Kill(pid, syscall.SIGKILL) // kill the session host first, so that it cannot record its command's exit
 			for _, k := range strings.Fields(string(kids)) {
 				var kid int
 				fmt.Sscan(k, &kid)
@@ -296,6 +296,6 @@ func installed(t testing.TB) (*machine, *fakeplane.Plane, wire.Credential) {
 func isCheck(s fakeplane.Seen) bool { return s.Path == wire.PathCheck && s.Status == 200 }
 
 // isRotated reports whether s is a check after the first rotation. Tests wait for such a check before they restart
-// agentd. After a restart during that rotation, the plane can refuse the new secret, and the next check follows only
-// after 30 seconds.
+// agentd. If agentd restarts in the middle of that rotation, the plane may refuse the new secret, and the next check
+// then comes only 30 seconds later.
 func isRotated(s fakeplane.Seen) bool { return isCheck(s) && s.Generation == 2 }

@@ -251,7 +251,7 @@ func (p *orderPlane) forget() {
 	p.reports = nil
 }
 
-// An order that must run alone does not start beside a session, and no session starts beside it.
+// An order that must run alone does not start while a session runs, and no session starts while the order runs.
 func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	m, p, key := withOrders(t)
 	a := m.orderAddress()

@@ -26,8 +26,8 @@ func (e *endless) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// The exit of a command and all of its output arrive, even if it closes or ignores its input
-// and output.
+// The client gets a command's exit status and all of its output, even if the command closes or ignores its input and
+// output.
 func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
@@ -61,7 +61,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	}
 }
 
-// If a command does not read its input, the client sends at most one window of input.
+// If a command does not read its input, the client stops sending once frame.Window bytes are unacknowledged.
 func TestUnreadInputIsLimited(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()

@@ -86,8 +86,8 @@ func TestReusedPIDIsNotSignalled(t *testing.T) { // R34
 	}
 }
 
-// If the state of a session host cannot be determined, it is possibly alive. The session is not
-// reported as gone, and nothing that it could need is deleted.
+// A session host whose state cannot be determined may still be alive. Its session is therefore not reported as gone,
+// and nothing that the session could need is deleted.
 func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()

@@ -44,7 +44,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 		wg.Go(func() {
 			s, err := c.Create(ctx(t), req)
 			if f := fault.Of(err); f != nil && f.Code == wire.CodeCannotTell {
-				return // the agent is allowed to ask the client of one of two concurrent requests to try again
+				return // if identical requests overlap, the agent may tell a client to try again
 			}
 			if err != nil || s.ID != req.ID {
 				t.Error(s, err)

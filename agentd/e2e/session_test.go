@@ -221,10 +221,10 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 	if sha256.Sum256(got.b) != sha256.Sum256(want.Bytes()) {
 		t.Fatalf("%d bytes came back of %d", len(got.b), want.Len())
 	}
-	if notices > 0 { // the session host serves this connection, so the end of agentd must not close it
+	if notices > 0 { // the session host serves this connection, so killing agentd must not close it
 		t.Errorf("the connection was lost with the agent, %d times", notices/2)
 	}
-	// Another client can read the output again after the end, from any offset.
+	// After the session has ended, another client can still read the output, from any offset.
 	list, err := c.Sessions(ctx(t))
 	if err != nil || len(list.Sessions) != 1 {
 		t.Fatal(list, err)
@@ -404,9 +404,8 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 	}
 }
 
-// A session can end before its client attaches. When the client attaches, the session host is still
-// listening, is exiting, or already serves another session. The client gets the exit status in each
-// case.
+// A session can end before its client attaches. By then, the session host may be still listening, exiting, or already
+// serving another session. The client gets the exit status in all three cases.
 func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()

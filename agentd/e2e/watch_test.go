@@ -60,8 +60,8 @@ func TestWatchCommand(t *testing.T) { // R35
 	}
 }
 
-// The client gets each event once and in order, although connections are lost. If the agent was
-// restarted, an overflow says that events are possibly missing.
+// The client gets each event once and in order, even if connections are lost. If the agent was restarted, an overflow
+// event tells the client that it may have missed events.
 func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 	m, _, _ := installed(t)
 	m.start()

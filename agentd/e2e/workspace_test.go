@@ -120,7 +120,8 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 		_, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{})
 		removed <- err
 	}()
-	// The removal waits for the session host, unless all output has already fit into the buffers of the connection.
+	// The removal waits while the session host is still sending output. It can finish at once if all output fits into
+	// the connection's buffers.
 	m.waitFor("the removal to begin or end", func() bool { return len(removed) == 1 || m.status().Workspaces == 1 })
 	reader.Close()
 	if err := <-removed; err != nil {

@@ -216,9 +216,9 @@ func (b *Bundle) copyFile(dir string, f artifact.File) error {
 	return err
 }
 
-// setCurrent atomically points the `current` link at this bundle's version. If `current` already names another
-// version whose signature and files are correct, setCurrent changes nothing, because an update must try the new
-// version first (R4).
+// setCurrent atomically points the `current` symlink at this bundle's version. If `current` already names another
+// version whose signature and files are correct, setCurrent changes nothing. Only an update may replace such a
+// version, because it tests the new one first (R4).
 func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 	current, own := filepath.Join(data, place.CurrentLink), filepath.Join(place.VersionsDir, b.ID)
 	if to, err := os.Readlink(current); err == nil {

@@ -84,8 +84,8 @@ func Foreign(data string) (bool, error) {
 	if err != nil || s.Runs(thisHost()) != data {
 		return err == nil, err
 	}
-	// If another host seems to hold the lock, it may really be this host under its former hostname. Return an error
-	// instead of true, so that the service manager tries again.
+	// Another host seems to hold the lock, but it may be this host under a former hostname. Return an error instead
+	// of reporting the installation as foreign, so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the installation is locked by host %s, which has the same OS machine ID as this host (data directory: %s)", rival, data)
 	}

@@ -60,7 +60,8 @@ func (l Latch) write(path string) error {
 
 // Clear turns the latch off.
 func (l Latch) Clear() error {
-	for _, path := range []string{l.temporary, l.lasting} { // temporary file first, so that a concurrent Persist notices
+	// Remove the temporary file first. A concurrent Persist then finds it missing and undoes its own write.
+	for _, path := range []string{l.temporary, l.lasting} {
 		if path == l.temporary && installation.CheckPrivate(filepath.Dir(path)) != nil {
 			continue // a file in a directory that is not private is not a latch, and must not prevent a start
 		}

@@ -28,8 +28,8 @@ func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 	expect("after a start", l.Clear(), false, false)
 }
 
-// Without systemd, any account can create the fallback directory first. A latch there must not count if other
-// accounts can write to the directory.
+// On a host without systemd, another account can create the fallback directory before agentd does. A latch there must
+// not count if other accounts can write to the directory.
 func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
 	data := filepath.Join(t.TempDir(), "missing")
 	d := place.Dirs{Data: data, Runtime: data + "/run"}

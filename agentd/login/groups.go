@@ -25,9 +25,9 @@ type Groups struct {
 	// AtStart holds the groups that the account had when this process started. If the field is nil, the first
 	// Compare call fills it in. The value must be carried over when agentd restarts with exec.
 	AtStart []int
-	// File, if set, is the path of a file that records the account's groups for later agentd processes. Such a
-	// process can inherit a group that the account has since lost, from a supervising script or an old login. The
-	// record keeps it from treating that difference as intentional.
+	// File, if set, is the path of a file that records the account's groups for later agentd processes. A supervising
+	// script or an old login can pass a group to such a process even though the account has left that group. The
+	// record lets the process report the group as lost instead of assuming that the difference is intentional.
 	File string
 
 	mu      sync.Mutex   // held during a comparison

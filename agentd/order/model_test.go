@@ -145,8 +145,8 @@ func (w *world) Look(id string) (string, int) {
 
 func (w *world) Idle() bool { return true }
 
-// Open implements Opener. A sealedOrder stands for an encrypted order. Only the machine that has the key
-// named in sealedOrder.For can open it.
+// Open implements Opener. The test does not really encrypt orders: it wraps them in a sealedOrder, and Open succeeds
+// only if sealedOrder.For is the machine's current public key.
 func (w *world) Open(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
 	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.Address.Recipient {

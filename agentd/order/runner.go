@@ -345,7 +345,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	} else {
 		lease, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
 	}
-	after := maxAskAfter // used if the plane does not know the order or considers it finished
+	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
 	if err == nil && lease.LeaseS > 0 {
 		after = within(lease.LeaseS/3, lookEvery, maxAskAfter)
 	} else if err != nil && !rejected(err) {

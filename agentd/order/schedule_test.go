@@ -138,9 +138,9 @@ func newWorld(t testing.TB, seed uint64) *world {
 		sessions: map[string]*session{}, runs: map[run]int{}, signed: map[string]bool{}}
 }
 
-// Every schedule loses requests and answers, crashes agentd between any two operations, fills the disk
-// and sets the machine's clock. At the end, everything works again. Then the machine and the plane must
-// agree how each order ended.
+// Each random run loses requests and answers, crashes agentd between any two operations, fills the disk and sets the
+// machine's clock to a wrong time. At the end, everything works again. Then the machine and the plane must agree on
+// how each order ended.
 func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))
@@ -264,8 +264,8 @@ func (p *hostilePlane) collect() {
 	p.sealed = append(p.sealed, wire.OrderOffer{ID: o.ID, Sealed: sealed})
 }
 
-// The hostile plane can also confirm a wrong clock of the machine, so that the machine claims orders although its
-// clock is wrong. world.Start fails the test if an order starts that must not start.
+// The hostile plane can also lie about the time to match the machine's wrong clock, so that the machine claims orders
+// although its clock is wrong. world.Start fails the test if a forbidden order starts.
 func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))

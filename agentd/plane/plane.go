@@ -184,8 +184,8 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 			*v = 0
 		}
 	}
-	// Drop a request whose time cannot be encoded, because the machine must store that time and send it back. Package
-	// time parses some times that it cannot encode.
+	// Drop the plane's request for a rotation, logs or a probe if its time cannot be encoded as JSON, because the
+	// machine must store that time and send it back. The time package can parse some times that it cannot encode.
 	for _, at := range []**time.Time{&a.Requests.Rotate, &a.Requests.Logs, &a.Requests.Probe} {
 		if _, err := json.Marshal(*at); err != nil {
 			*at = nil

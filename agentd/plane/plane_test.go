@@ -122,8 +122,9 @@ func TestRequestContainsGateToken(t *testing.T) {
 	}
 }
 
-// Package time parses the zone +24:00, but cannot encode it. The client must ignore a request with such a time,
-// because the machine stores the time of a rotation request, and repeats the time of every request in its checks.
+// The time package parses the zone +24:00, but cannot encode it. If the plane's answer requests an action with such a
+// time, the client must ignore that request: the machine stores the time of a rotation request, and repeats the time
+// of every request in its checks.
 func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	p, doc := fakeplane.Start(t)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
@@ -137,8 +138,8 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	}
 }
 
-// The machine repeats the mark of an answer in a header of its next check. If the client kept one
-// of the marks below, net/http would refuse to send that check.
+// The machine echoes CheckAnswer.Mark in a header of its next check. If the client kept one of the marks below,
+// net/http would refuse to send that check.
 func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
 	p, doc := fakeplane.Start(t)
 	c := connect(t, p)

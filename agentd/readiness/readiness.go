@@ -107,7 +107,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			continue
 		case <-k.soon:
 		case done = <-k.ask:
-			retry = firstRetry // someone is probably fixing the problem right now
+			retry = firstRetry // a requested run suggests that someone is fixing the problem, so retry soon
 		}
 		k.numbersAt = time.Time{}
 	}

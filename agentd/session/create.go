@@ -91,7 +91,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		return "", err
 	}
 	err = m.startIn(ctx, cfg)
-	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // a quota can have room for the record, but not for the other files
+	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
 		if dir, ok := m.makeDirInReserve(rec); ok {
 			cfg.Dir = dir
 			err = m.startIn(ctx, cfg)

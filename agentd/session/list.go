@@ -59,8 +59,8 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	return out, nil
 }
 
-// describeExited describes a session that has ended, and returns nil for any other session. `known` is the
-// result of an earlier call, or nil.
+// describeExited describes a session that has ended, and returns nil for any other session. `known` is the cached
+// result of an earlier call, or nil. It is reused if the session's exit file has not changed.
 func (m *Manager) describeExited(ctx context.Context, id string, known *exited) *exited {
 	st, err := os.Lstat(filepath.Join(m.dirOf(id), shim.ExitFile))
 	if err != nil {

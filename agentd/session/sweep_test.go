@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// On a nearly full file system, old sessions are deleted first, and the newest ones are always
-// kept.
+// The less free space there is, the more sessions are deleted, oldest first. The newest sessions are kept even if no
+// space is free.
 func TestSweepLeavesFreeSpace(t *testing.T) {
 	const mib = 1 << 20
 	now := time.Now()

@@ -177,7 +177,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		}
 		c.s.cmd.resize(a.Rows, a.Cols)
 	}
-	socket.WidenBuffer(c.nc) // so that a whole batch of output fits, and the command need not wait for the client
+	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
 	c.outbox.open(frame.AppendJSON(nil, frame.Attached, answer), c.s.spool.Cursor(from))
 	received := make(chan struct{})
 	go func() { // this goroutine ends when the connection is closed below
@@ -271,8 +271,8 @@ func (s *starter) setClient(name string) {
 	s.known, s.name = true, name
 }
 
-// startTimer calls expired() if the client does not reconnect within reconnectWindow. The callback unblocks the
-// command if its output is stalled on this client.
+// startTimer calls expired() if the starter does not reconnect within reconnectWindow. expired() gives up on the
+// starter, so that its unacknowledged output no longer blocks the command.
 func (s *starter) startTimer(acked int64, expired func()) {
 	s.stopTimer()
 	s.acked, s.timer = acked, time.AfterFunc(reconnectWindow, expired)

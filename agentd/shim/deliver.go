@@ -17,9 +17,9 @@ import (
 // outbox.next is the only record of the client's position. outbox.lock must be held to write to the
 // client and to change the position. Each byte is therefore sent once and in order.
 
-// deliverTimeout is the total time that the command waits for all clients to accept one output record. This
-// short wait lets fast clients get their output straight from memory. A client that times out is not waited for
-// again until lagPause has passed, so slow connections barely delay the command.
+// deliverTimeout is how long the command waits for clients to accept one output record. All clients share this time.
+// The short wait lets fast clients get their output straight from memory. After a client has timed out, the command
+// does not wait for it again until lagPause has passed, so slow connections barely delay the command.
 const (
 	deliverTimeout = 20 * time.Millisecond
 	lagPause       = time.Second

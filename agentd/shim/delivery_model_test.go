@@ -42,16 +42,15 @@ type burst struct {
 	n     int
 }
 
-// follower is a client that connects after a pause. Each new connection uses the next link.
+// follower is a client that connects after a pause. Each time it connects, it uses the next element of `links`.
 type follower struct {
 	pause time.Duration
 	fresh bool // it asks only for new output
 	links []link
 }
 
-// link describes a connection. The first reads are slow: each one returns at most maxRead bytes,
-// after a pause. slowReads is the number of slow reads. The connection breaks after resetAfter
-// bytes.
+// link describes how a simulated connection behaves. Its first slowReads reads are slow: each one waits for `pause`
+// and returns at most maxRead bytes. The connection breaks after resetAfter bytes.
 type link struct {
 	pause      time.Duration
 	maxRead    int
@@ -343,7 +342,8 @@ type bufferedConn struct {
 
 func (b *bufferedConn) Read(p []byte) (int, error) { return b.r.Read(p) }
 
-// slowConn is the client's end of a connection that has some data in flight.
+// slowConn is the client's end of a simulated connection, which delays reads and breaks as its `link` specifies. Like
+// a real network, it buffers some data in flight.
 type slowConn struct {
 	net.Conn
 	link

@@ -59,8 +59,8 @@ func ReadExit(dir string) (*Exit, error) {
 // State tells whether a session host is alive.
 type State int
 
-// The state Unclear means that the state cannot be determined. agentd may reuse or delete a session's files
-// only in the state Gone.
+// The states of a session host. Unclear means that the state cannot be determined. agentd may reuse or delete a
+// session's files only in the state Gone.
 const (
 	Unclear State = iota
 	Alive

@@ -133,7 +133,7 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	if len(data) > 0 {
 		in.queue = append(in.queue, inputItem{from: w, data: append([]byte(nil), data...)})
 	}
-	if eof && !w.ended { // a client that reconnects sends EOF again
+	if eof && !w.ended { // queue EOF only once, although a client that reconnects sends it again
 		w.ended = true
 		in.queue = append(in.queue, inputItem{from: w, eof: true})
 	}

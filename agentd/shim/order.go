@@ -7,9 +7,9 @@ import (
 )
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
-// client, and may have a time limit. The session host handles both features, so they work even while agentd is
-// down. The command is also tied to the session host. Otherwise it could outlive its time limit, and run next to
-// the orders that wait for its end.
+// client, and may have a time limit. The session host handles both features, so they work even while agentd is down.
+// The command is also killed if the session host dies (see tie). Otherwise it could exceed its time limit, and run at
+// the same time as orders that must wait for it to end.
 
 // killAfter is the time between SIGTERM and SIGKILL for a command that has exceeded its time limit.
 const killAfter = 10 * time.Second

@@ -349,7 +349,7 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	}
 }
 
-// A background job keeps the terminal open after the shell has ended.
+// The session must end with its shell, even if a background job keeps the terminal open.
 func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.PTY, c.Stdin = &wire.PTY{Term: "dumb", Rows: 24, Cols: 80}, true },
 		"sh", "-c", `trap "" HUP; read x; sleep 1000 & echo "job $!."; exit 3`)

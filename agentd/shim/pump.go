@@ -21,8 +21,8 @@ const (
 
 // pumps copy the command's outputs to an outputWriter, with one goroutine for each output.
 //
-// A pump never discards output that it has read. Unless it reaches the limit maxFinalRead, it stops only
-// when it would have to wait. The time that a write takes does not count as idle time, because the command may
+// A pump never discards output that it has read. After stop(), it reads on until it reaches maxFinalRead or
+// no more output is available. The time that a write takes does not count as idle time, because the command may
 // produce more output meanwhile.
 type pumps struct {
 	outs  []*os.File
@@ -119,7 +119,7 @@ func (p *pumps) idleFor(d time.Duration) bool {
 // stop makes the pumps read what is available now, and then end.
 func (p *pumps) stop() {
 	p.mu.Lock()
-	defer p.mu.Unlock() // hold the lock, or a stopping pump could clear its read deadline before it is set below
+	defer p.mu.Unlock() // without the lock, a pump could clear its read deadline before the code below sets it
 	p.stopping = true
 	for _, f := range p.outs {
 		f.SetReadDeadline(time.Unix(1, 0))

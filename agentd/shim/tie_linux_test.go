@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/agentd/shim"
 )
 
-// startTied runs a script in a tied session. The script's descriptor 4 writes to the returned pipe. startTied
-// returns after the script has written one byte.
+// startTied runs a script in a session with Config.Tied set. The script's descriptor 4 writes to the returned pipe.
+// startTied returns after the script has written one byte.
 func startTied(t *testing.T, script string) (*sessionHost, *os.File) {
 	t.Helper()
 	fifo := t.TempDir() + "/fifo"

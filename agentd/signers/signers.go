@@ -172,7 +172,7 @@ func change(data string, ordersOnly bool, f func([]wire.Signer) []wire.Signer) e
 	for _, s := range keys {
 		b.WriteString(strings.TrimSpace(s.Key+" "+s.Comment) + "\n")
 	}
-	if b.Len() > maxFile { // a larger file would be unreadable, so that not even Remove could shrink it
+	if b.Len() > maxFile { // read rejects a larger file, so even Remove could not shrink it again
 		return fmt.Errorf("the list of signers is too large (limit %d bytes)", maxFile)
 	}
 	if err := durable.WriteFile(file(data, ordersOnly), []byte(b.String()), 0o600); err != nil {

@@ -13,7 +13,8 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		dir, c := s.dir, s.Cursor(0)
 		defer c.Close()
 		c.path = func(start int64) string { return segmentPath(dir, start) } // reads keep working
-		s.dir += "\x00"                                                      // an invalid name, so that only the first segment has a file
+		// Simulate a failing disk with an invalid directory name. No segment after the first can get a file.
+		s.dir += "\x00"
 		want := make([]byte, 6*MinLimit)
 		rand.Read(want)
 		go write(s, Stdout, want)

@@ -184,7 +184,8 @@ func (s *Spool) record(rec []byte) (Position, error) {
 			s.broken = time.Now()
 		}
 		switch {
-		case s.drop && !full && !removed && time.Since(s.broken) < brokenDiskTimeout: // deleting output would not help
+		// The disk is not full, so deleting old output would not help. Retry the write.
+		case s.drop && !full && !removed && time.Since(s.broken) < brokenDiskTimeout:
 			s.wait(retryInterval)
 		case (s.drop || removed) && len(s.segs) > 0:
 			s.dropOldest()

@@ -350,7 +350,7 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 	}
 }
 
-// If a disk keeps failing, only the first Record call waits for it.
+// If a disk keeps failing, only the first failed write waits for brokenDiskTimeout. Later writes do not wait.
 func TestFailingDiskDelaysOutputOnce(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

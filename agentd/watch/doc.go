@@ -29,7 +29,7 @@
 //     kernel queues the notice of a change before it unlocks the parent directory. No second change could
 //     therefore have put another x there without a notice.
 //
-// Paths are opened from the watched directory down, without following symlinks. At each step, the device
+// Paths are opened from the root of the tree down, without following symlinks. At each step, the device
 // and inode number are compared with those of the directory that is watched there. The watch keeps the
 // inode in use, so its number cannot be reused. If the numbers differ, the directory was moved, and the
 // kernel sends a notice about that.
@@ -44,7 +44,7 @@
 // A rename with RENAME_EXCHANGE swaps two entries. The kernel reports it as two renames, one in each
 // direction. For files, the package checks whether both names exist. For directories, it reports an
 // overflow and starts again. In every other case, a directory can take over a name only after a notice has
-// reported that the name's previous owner is gone. If this notice seems to be missing, the package reports
+// reported that the old entry with that name is gone. If this notice seems to be missing, the package reports
 // an overflow too.
 //
 // # Limits

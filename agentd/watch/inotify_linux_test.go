@@ -41,7 +41,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// want reads as many events as there are words. The test fails if an event differs from its word.
+// want reads one event for each argument. The test fails unless describe(event) equals that argument.
 func (f *follower) want(words ...string) {
 	f.t.Helper()
 	var got []string
@@ -53,8 +53,8 @@ func (f *follower) want(words ...string) {
 	}
 }
 
-// gate pauses a watch while it begins to watch a new directory. Changes during the pause
-// stay in the kernel's queue.
+// gate pauses the scan at the moment when it starts to watch a new directory. The notices of changes made during the
+// pause stay in the kernel's queue.
 type gate struct {
 	closed           atomic.Bool
 	reached, proceed chan struct{}

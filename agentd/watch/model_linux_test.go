@@ -62,7 +62,7 @@ func (d action) do(dir, outside string) {
 		unix.Rename(a, filepath.Join(outside, filepath.Base(d.b)))
 	case "mv in":
 		unix.Rename(filepath.Join(outside, filepath.Base(d.a)), b)
-	case "replace": // move a away and create another one
+	case "replace": // rename a to b, and create a new directory at a
 		unix.Rename(a, b)
 		os.Mkdir(a, 0o700)
 	}

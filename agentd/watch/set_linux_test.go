@@ -130,7 +130,8 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	}
 }
 
-// If a client reconnects with the token of a deleted event, it gets an overflow event.
+// The queue discards the oldest sent events. A client that tries to resume before a discarded event cannot attach,
+// and so gets an overflow event.
 func TestOldSentEventsAreDeleted(t *testing.T) {
 	e := newEvents("x")
 	reader, _ := e.attach(0)
@@ -204,7 +205,7 @@ func TestRemovedOrMovedDirectoryEndsWatch(t *testing.T) { // R35
 	}
 }
 
-// A watch of one name reports every file that gets this name, and no other entries.
+// A watch with Target.Name set reports changes to whichever entry has that name at the time, and to no other entry.
 func TestSingleFileIsWatchedByName(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/f", nil, 0o600), os.Mkdir(dir+"/d", 0o700))
@@ -251,7 +252,7 @@ func TestSymlinksAreNotFollowed(t *testing.T) { // R33, R35
 	}
 }
 
-// At the limit, a new watch replaces one without a reader.
+// At the limit, a new watch replaces a watch that has no reader.
 func TestNumberOfWatchesIsLimited(t *testing.T) {
 	dir := t.TempDir()
 	s := newSet(t)

@@ -242,9 +242,10 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 // errTwoPaths means that a directory is already watched under another path.
 var errTwoPaths = errors.New("the directory is already watched under another path")
 
-// takeOver handles a directory that is already watched under another path, by the node `owner`. If that path
-// is stale, the directory was moved and the notice is still queued, so takeOver removes the old watch. If both
-// paths are valid, one is a bind mount, and takeOver returns errTwoPaths.
+// takeOver handles a directory that is already watched under another path, by the node `owner`. If that path is
+// stale, the directory was moved and the notice is still queued. takeOver then marks `owner` as unwatched, so that
+// the caller can use its inotify watch for the new path. If both paths are valid, one is a bind mount, and takeOver
+// returns errTwoPaths.
 func (l *treeScan) takeOver(owner *node) error {
 	if owner == l.lastDir {
 		l.release()

@@ -119,7 +119,8 @@ func (r *replica) remove(path string) {
 	}
 }
 
-// sync applies events to known until it includes all changes that were made before the call.
+// sync applies events to `known` until it reflects all changes made before the call. To find that point, sync creates
+// a marker file and waits for its event.
 func (f *follower) sync(known *replica, dir string) {
 	f.t.Helper()
 	for n := 0; ; n++ {
@@ -133,8 +134,8 @@ func (f *follower) sync(known *replica, dir string) {
 			if ev.Event == wire.WatchCreated && string(ev.Path) == name {
 				return
 			}
-			// After an overflow, the new listing can report the file before the events of earlier
-			// changes have arrived. In that case, try again with another file.
+			// After an overflow, the new listing can report the marker file before the events of earlier changes have
+			// arrived. In that case, try again with another marker file.
 			if _, there := known.entries[name]; there && ev.Event == wire.WatchReady {
 				break
 			}

@@ -152,7 +152,9 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 	if at == g.r.Path {
 		st, err := os.Stat(whole)
 		if err == nil {
-			err = os.Chmod(whole, st.Mode()&fs.ModeSetgid|0o700) // the checkout gets the mode of the directory that it replaces
+			// The checkout replaces the workspace's directory, so it gets the same mode, 0700. It keeps its setgid
+			// bit.
+			err = os.Chmod(whole, st.Mode()&fs.ModeSetgid|0o700)
 		}
 		if err != nil {
 			return failed(err, "")

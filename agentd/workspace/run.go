@@ -45,8 +45,8 @@ type command struct {
 
 var errTimeout = errors.New("timeout")
 
-// run runs a program in its own process session, and kills that session after the timeout. `out` is the
-// beginning of the program's standard output, or "" unless c.wantStdout is set. `tail` is the end of its
+// run runs a program in a new Unix session (setsid), and kills the program's process group after the timeout. `out`
+// is the beginning of the program's standard output, or "" unless c.wantStdout is set. `tail` is the end of its
 // combined standard output and standard error.
 func run(ctx context.Context, c command) (out, tail string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errTimeout)

@@ -130,8 +130,8 @@ func TestCreateAndEnterKeepChangesInCheckout(t *testing.T) {
 	}
 }
 
-// Git hosting sites show URLs that contain the user name of the person who clones. Such URLs can be in people's
-// checkouts and in workspace records that older agents wrote, so the comparison of two URLs ignores the user name.
+// Git hosting sites show clone URLs that contain a user name. Such URLs can appear in people's checkouts and in
+// workspace records written by older agents. The comparison of two URLs therefore ignores the user name.
 func TestUserNameInURLIsIgnored(t *testing.T) {
 	w := newTestManager(t)
 	path := w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}}).Path

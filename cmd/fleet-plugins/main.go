@@ -1,4 +1,4 @@
-// Command fleet-plugins contains all of fleet's own plugins. Each plugin is a link to this
+// Command fleet-plugins contains all of fleet's own plugins. The executable of each plugin is a symbolic link to this
 // program. See package firstparty.
 package main
 

@@ -17,8 +17,9 @@ import (
 )
 
 // TestCompanyHost installs on a host with several difficulties: the account belongs to a Windows domain, root owns
-// its ~/.config, logind has KillUserProcesses on, /proc hides process 1, and POSIXLY_CORRECT is set. The test also
-// passes the fingerprint of a host key other than the preferred one. It runs each remedy exactly as fleet prints it.
+// its ~/.config, logind has KillUserProcesses on, /proc hides process 1, and POSIXLY_CORRECT is set. In addition,
+// --fingerprint names one of the host's keys that the SSH client does not prefer. The test runs each remedy exactly
+// as fleet prints it.
 func TestCompanyHost(t *testing.T) {
 	t.Parallel()
 	needs(t, "sudo")
@@ -102,8 +103,8 @@ systemctl restart systemd-logind`)
 		t.Errorf("the remedy does not help: %s", out)
 	}
 
-	// The agent of such an account also works as a system service. Its sessions get the resource limits of a login,
-	// not systemd's defaults, which the test lowers to those of RHEL 8.
+	// The agent of this domain account also works as a system service. Its sessions must get the resource limits of a
+	// login, not systemd's defaults. The test lowers these defaults to the values of RHEL 8.
 	w.must("fleet", "uninstall", "plain")
 	w.sh(h, "root", `echo 'ALL ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/all
 echo '* - nofile 8192' >/etc/security/limits.d/files.conf
@@ -124,7 +125,8 @@ echo DefaultLimitNOFILE=1024:4096 >>/etc/systemd/system.conf; systemctl daemon-r
 		t.Errorf("without a passwd line: %v: %s", err, out)
 	}
 
-	// A changed pinned key stops the install, even if --fingerprint matches another key of the host (R2).
+	// If the pinned host key has changed, the install stops, even if --fingerprint matches another key of the host
+	// (R2).
 	w.sh(h, "root", `cd /etc/ssh && rm ssh_host_ecdsa_key* && ssh-keygen -q -t ecdsa -N '' -f ssh_host_ecdsa_key`)
 	w.fails(6, "host key changed", w.installArgs(h, kim, "system")...)
 }

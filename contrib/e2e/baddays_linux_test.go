@@ -164,8 +164,8 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 			}
 			return nil
 		})
-		// Stop the agent before its credential file is damaged. The plane records a new
-		// generation earlier than the agent does, so a running agent could write the file again.
+		// Stop the agent before damaging its credential file. The plane shows the new generation before the agent has
+		// finished the rotation, so a running agent could still overwrite the damaged file.
 		w.sh(h, damage, "systemctl --user stop fleet-agent; "+tear[damage]+"; systemctl --user start fleet-agent")
 		w.poll("the agent to report the damage and keep running", func() error {
 			out := w.sh(h, damage, "~/.local/share/fleet-agent/*/current/agentd status --json || true")
@@ -229,7 +229,7 @@ func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
 	// The disk is still full, so the next install fails before it uploads anything.
 	w.fails(9, "MiB free", w.installArgs(h, "dana", "box")...)
 	free()
-	// An intact archive that cannot be unpacked is not reported as altered.
+	// If tar fails on an intact archive, fleet must not report that the archive was altered.
 	w.sh(h, "root", `printf '#!/bin/sh\necho "tar: agentd: Input/output error" >&2; exit 2\n' >/usr/local/bin/tar; chmod 755 /usr/local/bin/tar`)
 	w.fails(1, "intact archive: tar: agentd: Input/output error", w.installArgs(h, "dana", "box")...)
 	w.sh(h, "root", "rm /usr/local/bin/tar")

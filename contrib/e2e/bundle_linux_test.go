@@ -54,8 +54,8 @@ func (c console) asksToJoin(flags string) (string, <-chan error) {
 	return c.enrollStatus(c.h, c.account, "waiting").Code, done
 }
 
-// joins enrolls the host with fleet-join.sh. It then records the machine's audience on the workstation, so that
-// orders can be addressed to the machine.
+// joins enrolls the host with fleet-join.sh. It then stores the machine's address for orders (`agentd id --audience`)
+// on the workstation, so that the test can send orders to the machine.
 func (c console) joins(name, flags string) {
 	c.t.Helper()
 	c.gets("fleet-join.sh", signedBuild{})
@@ -106,7 +106,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	next := w.otherArtifact("900.0.0", filepath.Join(w.dir, "agentd"))
 	dana.gets("next.sh", next)
 	dana.gets("broken.sh", w.otherArtifact("901.0.0", filepath.Join(w.dir, "broken")))
-	dana.types("$agentd update next.sh", 9, "not trusted") // the machine joined before this key was trusted
+	dana.types("$agentd update next.sh", 9, "not trusted") // the machine does not trust the key that signed next.sh yet
 
 	// Other work defers an update and prevents an uninstall.
 	w.must("fleet", "order", "submit", "box", "--id", "work", "--", "sh", "-c", "touch begun; until [ -e go ]; do sleep 0.05; done")

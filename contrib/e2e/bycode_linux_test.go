@@ -228,8 +228,8 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	withAgent.env = append(slices.Clone(w.env), "SSH_AUTH_SOCK="+w.inAgent(key))
 	// A security key that the plane does not know is refused.
 	withAgent.fails(9, "security key", w.installArgs(h, "dana", "box")...)
-	// A key that was added with `person key add` cannot vouch during its first hour. A key that logs in with an
-	// invitation can vouch at once.
+	// A key that was added with `person key add` cannot vouch during its first hour. If the person logs in with the
+	// key and an invitation, the key can vouch at once.
 	w.must("fleet", "person", "key", "add", "dana", file)
 	withAgent.fails(9, "less than an hour ago", w.installArgs(h, "dana", "box")...)
 	invite := strings.TrimSpace(w.must("planed", "recover-owner", "--data", w.dir+"/plane"))

@@ -60,7 +60,7 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 	}
 	prints(`^.+\n.+\n$`, "logs", "box", "--request", "--wait", "--timeout", "1m", "-n", "2")
 
-	// A request for a long log stays open while the agent is stopped, and survives a crash of the plane.
+	// A request to upload a long log stays pending while the agent is stopped, and survives a crash of the plane.
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
 	prints(`stopped \(person\)`, "ls")

@@ -90,7 +90,7 @@ func TestCompletionInRealShells(t *testing.T) {
 	for _, name := range odd {
 		lines["file cat box:odd/"+name[:1]+"\t"] = "box:odd/" + name
 	}
-	// If the directory generated_completions exists, fish does not start to read all manual pages in the background.
+	// Create the directory generated_completions, or fish would start to read all manual pages in the background.
 	for _, dir := range []string{".config/fish/completions", ".local/share/fish/generated_completions", ".cache/fish/generated_completions", ".zsh"} {
 		if err := os.MkdirAll(w.dir+"/home/"+dir, 0o700); err != nil {
 			t.Fatal(err)

@@ -74,8 +74,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	w.carry(h, "dana")
 	data := "$HOME/.local/share/fleet-agent/*"
 
-	// An altered bundle, an untrusted signer or a wrong pin fails before the machine asks
-	// for a code.
+	// Enrolling fails before the machine asks for a code if the artifact was altered, its signer is not trusted, or
+	// --ca-pin is wrong.
 	w.sh(h, "dana", "cp -a bundle altered && printf x >> altered/agentd-shim && ssh-keygen -q -t ed25519 -N '' -f other")
 	for words, cmd := range map[string]string{
 		"does not match the signed manifest": "altered/agentd enroll --plane " + w.url + " --ca-pin " + w.pin + " --artifact-signers signers",

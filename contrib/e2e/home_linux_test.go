@@ -43,8 +43,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	if w.install(h2, "dana", "two").Machine.ID == id {
 		t.Fatal("the second host took the installation of the first one")
 	}
-	// bootBoth boots h2 while the agent of h1 is down, so that no lock protects the installation of h1. Then it boots
-	// h1.
+	// bootBoth boots h2 first and then h1. The agent of h1 is down while h2 boots, so no lock keeps h2 from using
+	// h1's installation.
 	bootBoth := func() {
 		t.Helper()
 		w.sh(h1, "dana", "systemctl --user stop fleet-agent")
@@ -68,8 +68,8 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		t.Errorf("the adoption of a running agent printed %s", out)
 	}
 
-	// If a host with a shared home changes both its ID and its name, it looks like another host. A person must
-	// confirm with --adopt that the installation belongs to it.
+	// If a host with a shared home changes both its OS machine ID and its host name, it looks like another host. A
+	// person must confirm with --adopt that the installation belongs to this host.
 	w.sh(h1, "root", newMachineID+"; hostname other; "+restartAccount)
 	w.nothing(h1, "dana", "systemctl --user is-active fleet-agent | grep -vx inactive")
 	w.fails(1, "belongs to another host", "start", "one")

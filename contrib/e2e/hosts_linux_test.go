@@ -102,8 +102,8 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 		t.Errorf("an install whose connection was reset: %s", r)
 	}
 	// If the host has sent nothing since the connection was cut, the shell of the failed install still holds the
-	// install lock. The next install makes sshd send on the old connection. The router then resets that connection,
-	// which ends the shell.
+	// install lock. The next install makes sshd send data on the old connection. With ResetForgotten, the router
+	// answers this data with a reset, which ends the shell and frees the lock.
 	if err := errors.Join(w.lab.ResetForgotten(t.Context(), h), w.lab.Restore(t.Context(), h)); err != nil {
 		t.Fatal(err)
 	}

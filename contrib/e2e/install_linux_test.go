@@ -134,7 +134,7 @@ func TestInstallAfterPlaneOutageAndLostCredential(t *testing.T) { // R6
 	if n := len(w.machines()); n != 1 {
 		t.Fatalf("the plane has %d machines, want 1", n)
 	}
-	// If a machine has lost its credential, a person must delete its record first.
+	// If a machine has lost its credential, a person must delete the machine record before installing again.
 	w.sh(h, "dana", "systemctl --user stop fleet-agent; rm ~/.local/share/fleet-agent/*/credential*")
 	w.fails(9, "fleet delete "+doc.Machine.ID, append([]string{"install"}, w.dest(h, "dana")...)...)
 	w.must("fleet", "delete", doc.Machine.ID)

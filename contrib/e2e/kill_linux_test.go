@@ -63,7 +63,7 @@ type killer struct {
 	rand   *rand.Rand
 	id     string
 	label  string // value of the label "round" that the plane last confirmed
-	trying string // value that a killed `fleet label` has possibly set
+	trying string // label value that a failed `fleet label` may or may not have set
 	killed map[string]int
 }
 

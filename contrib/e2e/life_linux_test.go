@@ -355,7 +355,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if n := len(w.machines()); n != 0 {
 			t.Errorf("the plane has %d machines, want none", n)
 		}
-		// R23: the installation can be admitted again.
+		// R23: after its machine was deleted, the account can be admitted again, under a new machine ID.
 		if doc := w.install(h, "dana", "box"); doc.Machine.ID == id {
 			t.Error("the ID of a deleted machine was reused")
 		}

@@ -69,7 +69,7 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	})
 	w.startMux()
 	w.prints("", "exec", "box", "--", "sh", "-c", "echo $SSH_AUTH_SOCK")
-	// The machine can log in with the key, but cannot remove it from the ssh-agent.
+	// A command on the machine can use the forwarded key to log in, but cannot remove the key from the ssh-agent.
 	login := `! ssh-add -D && ssh -o StrictHostKeyChecking=no -o BatchMode=yes ` + h.Addr() + ` id -un && echo $SSH_AUTH_SOCK >socket`
 	w.prints("dana", "exec", "-A", "box", "--", "sh", "-c", login)
 	w.nothing(h, "dana", `ls "$(cat ~/socket)" 2>/dev/null || true`)

@@ -66,8 +66,8 @@ func (w *world) sshConnections(h *lab.Host) int {
 		strings.Count(w.sh(h, "root", "ps -C sshd -o args= || true"), "sshd: dana@")
 }
 
-// runsItself reports whether the process of a command is still the program fleet. In that case, the mux
-// runs the command. Otherwise, fleet has replaced itself with fleet-front, which runs the command.
+// runsItself reports whether the process of a command is still the program fleet. If it is, fleet has passed the
+// command to the mux. Otherwise, fleet has replaced itself with fleet-front to run the command.
 func runsItself(c *exec.Cmd) bool {
 	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.Process.Pid))
 	return err == nil && filepath.Base(program) == "fleet"
@@ -237,8 +237,8 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		})
 	}
 	reaches()
-	// This command reads its input only after the mux was killed, so that a lot of input is still in transit at the
-	// kill.
+	// The remote command starts to read its input only after the mux was killed, so that a lot of input is still in
+	// transit when the mux dies.
 	feeding := w.cmd(t.Context(), "fleet", "exec", "-i", "box", "--", "sh", "-c", "until [ -e watched/end ]; do sleep 0.05; done; cat")
 	var fed lockedBuffer
 	input := make([]byte, 3<<20)

@@ -67,7 +67,8 @@ func (s *station) make(args ...string) (artifacts int) {
 	return artifacts
 }
 
-// newFiles returns the paths in the host's system directories that do not exist on this computer.
+// newFiles returns the paths that exist in the lab host's system directories, but not on the computer that runs the
+// test.
 func (s *station) newFiles() (paths []string) {
 	others := regexp.MustCompile(`^/var/(lib/(dpkg|rpm|systemd)|log/(journal|dpkg.log|lastlog|faillog|[bw]tmp))|^/etc/(\w+-|.pwd.lock)$`)
 	for _, dir := range []string{"/usr", "/etc", "/opt", "/var/lib", "/var/log"} {
@@ -232,7 +233,8 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 	s.local("test", "-s", s.dir+"/my state/fleet/artifact-sign")
 	s.as("root", "systemctl restart planed")
 	s.checkUpgraded()
-	s.as("root", "systemctl restart planed") // checkUpgraded has removed the old unit, so this uses the installed one
+	// checkUpgraded has removed the old unit file, so planed now starts from the unit that install.sh installed.
+	s.as("root", "systemctl restart planed")
 	s.checkShellsAndManual()
 	s.end()
 	s.as("root", "systemctl disable --now planed; /usr/local/lib/fleet/uninstall\n"+deletePlane)

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/plugins/catalog"
 )
 
-// w.vendor builds a program of contrib/vendorplugin, and creates links to it with the given
-// names of plugins.
+// w.vendor builds a program from contrib/vendorplugin. For each plugin name in names, it creates a hard link to the
+// program in w.dir.
 func (w *world) vendor(program string, names ...string) {
 	w.t.Helper()
 	built := filepath.Join(w.dir, program+".bin")

@@ -88,8 +88,8 @@ func (w *world) checkTrustByName(h *lab.Host) { // R2
 	w.must("fleet", "test", "web1")
 	w.shell("fleet install "+w.show("web2").ID+" | cut -d' ' -f3", "web2\n")
 	w.shell(`for host in web1 ssh://web1 'web1 -p 2'; do fleet ssh-config $host | sed -n 's/^hostname //p'; done`, h.Addr()+"\nweb1\nweb1\n")
-	// Wrap ssh so that it uses a configuration with one block for web2 and one for all hosts. For web2, that block
-	// takes precedence over the machine of the same name. web1 still resolves to its machine.
+	// Wrap ssh so that it uses a configuration with the blocks "Host web2" and "Host *". The block "Host web2" takes
+	// precedence over the machine named web2. "Host *" does not, so web1 still resolves to its machine.
 	w.shell(`mkdir wrapped; printf 'Host web2\n HostName 127.0.0.9\nHost *\n HostName %%h.invalid\n ControlPath /tmp/%%C\n' >wrapped/config
 printf '#!/bin/sh\nexec /usr/bin/ssh -F %s "$@"\n' "$PWD/wrapped/config" >wrapped/ssh; chmod +x wrapped/ssh
 for host in web1 web2; do PATH=$PWD/wrapped:$PATH fleet ssh-config $host | sed -n 's/^hostname //p'; done`, h.Addr()+".invalid\n127.0.0.9\n")
@@ -207,8 +207,8 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	w.nothing(h, "dana", "ls /tmp/licence.sock 2>/dev/null; ss -Hltn | grep -e :7000 -e "+doc.Listen)
 }
 
-// w.checkNewCommandsWithOldAgent needs a machine named "box" that runs the released agent and has a workspace named
-// "work".
+// w.checkNewCommandsWithOldAgent runs new commands of fleet against the released agent. It needs a machine named
+// "box" that runs that agent and has a workspace named "work".
 func (w *world) checkNewCommandsWithOldAgent(h *lab.Host) {
 	w.shell(`echo A >a; echo B >b; fleet cp --all -w work a b : >&2; fleet file cat -w work box:a; fleet rsh -w work box 'cat <b'
 fleet exec -i --all -- cat <a`, "A\nB\nbox: A\n")

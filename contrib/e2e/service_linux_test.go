@@ -79,7 +79,7 @@ grep -q person:dana /var/log/fleet/audit.log`)
 
 	// If the unit's sandbox blocks something, the error names the line that must be added to the unit.
 	const writable = `ReadWritePaths="/etc/planed"`
-	w.run("fleet", "rotate", "gate", "--timeout", "2s") // the rotation cannot finish
+	w.run("fleet", "rotate", "gate", "--timeout", "2s") // cannot finish, because /etc/planed is read-only
 	w.poll("the remedy for the gate token", func() error {
 		if out := w.sh(h, "root", "planed status --data /var/lib/fleet"); !strings.Contains(out, writable) {
 			return errors.New(out)

@@ -26,7 +26,8 @@ func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
 		w.must("fleet", append(args, "exec", "box", "--", "true")...)
 		return len(starts())
 	}
-	w.poll("a cached configuration", func() error { // fleet caches it only once its files are at least a few seconds old
+	// fleet caches the SSH configuration only if the configuration files are at least a few seconds old.
+	w.poll("a cached configuration", func() error {
 		if n := exec(); n > 0 {
 			return fmt.Errorf("fleet exec started ssh %d times", n)
 		}

@@ -242,7 +242,8 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	former := current()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	// cutOff kills fleet while the machine tries another version.
+	// cutOff runs fleet, and kills it as soon as tried() reports that the machine is running another version on
+	// trial.
 	cutOff := func(tried func() error, args ...string) {
 		t.Helper()
 		before := current()
@@ -271,7 +272,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	powerCut()
 	w.runs("box", was)
 
-	// `fleet install` tries a new version too. If it is killed meanwhile, a person can return to
+	// `fleet install` also runs a new version on trial. If fleet is killed during the trial, a person can return to
 	// the former version at once with `fleet rollback`.
 	w.with(mute, func() { cutOff(tried, w.installArgs(h, "dana", "box")...) })
 	w.must("fleet", "rollback", "box")

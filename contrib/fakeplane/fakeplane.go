@@ -1,6 +1,6 @@
-// Package fakeplane is a small plane for the agent's tests. It serves HTTPS with
-// its own root, knows one machine, rotates its credential on first use, and can
-// simulate failures. It shares only the wire documents with planed.
+// Package fakeplane is a small plane for the agent's tests. It serves HTTPS with its own root certificate, knows one
+// machine, and can simulate failures. In a rotation, the machine's new credential becomes current when it is first
+// used. The package shares only the wire documents with planed.
 package fakeplane
 
 import (

@@ -32,8 +32,8 @@ echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
 ip link set lo up
 `
 
-// routerSetup configures the router. With tcp_loose off, connections stay broken after
-// their NAT entries are flushed, as after a router restart.
+// routerSetup configures the router. It turns off nf_conntrack_tcp_loose, so that a connection stays broken after its
+// NAT entry is flushed, as it would after a router restart.
 const routerSetup = quietNamespace + `
 ip -batch - <<'BATCH'
 addr add %[1]s/29 dev outer

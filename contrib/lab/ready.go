@@ -82,8 +82,8 @@ func isInit(pid int) bool {
 	return false
 }
 
-// h.ready waits until the host has started more often than the number `boots`, and accounts can
-// log in. It fails at once if the host is off.
+// h.ready waits until the host's boot count is greater than `boots` and accounts can log in. It fails at once if the
+// host is off.
 func (h *Host) ready(ctx context.Context, boots int) error {
 	h.mu.Lock()
 	b := h.boot

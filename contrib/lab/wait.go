@@ -10,9 +10,8 @@ import (
 
 const pollEvery = 10 * time.Millisecond
 
-// Poll calls try() until it returns nil. If the context ends first, Poll returns the last error
-// of try(). It pauses longer after a slow call, so that a try() that starts programs leaves the
-// processors to the work that it waits for.
+// Poll calls try() until it returns nil. If the context ends first, Poll returns the last error of try(). It pauses
+// longer after a slow call, so that an expensive try() does not take CPU time from the awaited work.
 func Poll(ctx context.Context, try func() error) error {
 	for {
 		began := time.Now()

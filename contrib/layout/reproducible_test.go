@@ -14,10 +14,9 @@ import (
 	"fleet.example/fleet/core/artifact"
 )
 
-// TestBuildsAreReproducible builds and packs agentd-shim, the smallest program for machines,
-// twice with the Makefile's flags. The two builds use different source directories and
-// different build caches, one of which is empty. Anybody can therefore build a signed artifact
-// (R3) again and compare it.
+// TestBuildsAreReproducible builds and packs agentd-shim, the smallest program for machines, twice with the
+// Makefile's flags. The results must be identical, so that anybody can rebuild a signed artifact (R3) and compare it.
+// The two builds use different source directories and different build caches, one of which is empty.
 func TestBuildsAreReproducible(t *testing.T) {
 	if testing.Short() {
 		t.Skip("compiling the standard library takes too long for -short")

@@ -13,7 +13,7 @@ import (
 
 const samplesPerInterval = 10
 
-// sample describes one tenth of an interval.
+// sample holds the measurements for one tenth of a check interval.
 type sample struct {
 	AtS     float64 `json:"at_s"` // end of the sample, in seconds since the measurement began
 	LengthS float64 `json:"length_s"`

@@ -67,7 +67,9 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
 		}
 	}
-	if !r.shared { // on separate connections, the initial rotations would have tripled the handshakes, so switch only now
+	// The machines switch from shared to separate connections only now. On separate connections, the initial
+	// rotations would have tripled the number of handshakes.
+	if !r.shared {
 		r.swarm.Separate()
 	}
 	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)
@@ -102,7 +104,8 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	if err := pause(ctx, time.Duration(r.intervals)*r.interval); err != nil {
 		return err
 	}
-	// The plane must answer at the end, or "no wrong states" would mean nothing.
+	// The plane must answer at the end. Otherwise, the report could show no wrong machine states just because the
+	// plane was unreachable.
 	return swarm.Retry(ctx, func() error { return r.look(ctx) })
 }
 

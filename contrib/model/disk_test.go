@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// disk is a directory that can lose unsynced data in a power cut. Unsynced files are cut
-// short, and only the first few directory changes since the last SyncDir survive.
+// disk is a directory that can lose unsynced data in a power cut. Unsynced files can be truncated. Of the directory
+// changes since the last SyncDir, the first n survive, for any n from none to all.
 type disk struct {
 	mu      sync.Mutex // guards all fields except lock; no goroutine waits while it holds mu
 	lock    sync.Mutex // process.Lock locks this mutex

@@ -47,8 +47,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runFewer reduces the number of schedules of one test, because each of its schedules takes
-// several times as long as in TestOnlyCurrentCredentialsWork.
+// runFewer reduces the number of schedules for the calling test. It is for tests whose schedules take several times
+// as long as those of TestOnlyCurrentCredentialsWork.
 func runFewer(t *testing.T) {
 	if !usual {
 		return

@@ -157,7 +157,7 @@ func (g *moveRun) before(s rotation.State) string {
 	return g.plane.place.Own()[i]
 }
 
-// g.owners simulates a visit of the owner to every reachable URL, which shows the plane that
+// g.owners simulates a request from the plane's owner to every reachable URL. Such a request proves to the plane that
 // the URL works.
 func (g *moveRun) owners() {
 	for _, url := range places {

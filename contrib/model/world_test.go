@@ -304,8 +304,8 @@ func (w *world) install(b *box, crash int) error {
 	return nil
 }
 
-// w.ask requests a rotation if no request is pending. The request adds one generation. It adds
-// two if a secret is already staged, because the machine must use that one first.
+// w.ask requests a rotation if no request is pending, and raises b.most by one generation. It raises b.most by two if
+// the machine has already staged a new secret, because the machine must use that secret first.
 func (w *world) ask(b *box) {
 	r := w.row(b.id)
 	if r == nil || !r.Asked.Rotate.IsZero() {
@@ -397,8 +397,8 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 	for id, of := range w.secrets {
 		r := rows[id]
 		for d, k := range of {
-			// Also return a secret of the current generation that the plane does not know. The plane
-			// has never accepted it, and must not accept it now.
+			// Also return a secret of the current generation if the plane does not know that secret. The plane has
+			// never accepted it, and must not accept it now.
 			if r == nil || k.generation < r.Credential.Generation || k.generation == r.Credential.Generation && r.Credential.Judge(d) == identity.Unknown {
 				out[id] = append(out[id], k)
 			}

@@ -34,8 +34,8 @@ func BenchmarkOrderStart(b *testing.B) {
 	w.must("fleet", "wait", "box", "--for", "ready")
 	var afterCheck, afterSubmit time.Duration
 	for b.Loop() {
-		// When an order ends, the machine asks for the next one without waiting for a check. Wait for a new check, so
-		// that the machine does not get the next order in this faster way.
+		// When an order ends, the machine asks for the next one without waiting for a check. To avoid this shortcut,
+		// wait for a new check before submitting the next order.
 		last := w.show("box").LastCheck.Time
 		w.poll("the next check", func() error {
 			if w.show("box").LastCheck.Equal(last) {

@@ -24,9 +24,9 @@ func postCheck(t *testing.T, url string) int {
 	return resp.StatusCode
 }
 
-// rollURL starts a URL rotation. The rotation cannot finish while the machine "asleep" is down, so the command times
-// out. The rotation's first step ends only after fleet has reached the new URL. If the command times out during that
-// step, rollURL repeats it.
+// rollURL starts a URL rotation and waits until its first step has ended, which requires that fleet has reached the
+// new URL. `fleet rotate url` always times out here, because the machine "asleep" is down. If it times out during the
+// first step, rollURL runs it again.
 func (w *world) rollURL(to string) {
 	w.t.Helper()
 	w.poll("fleet to reach the new URL", func() error {

@@ -4,7 +4,7 @@
 //     the body runs alternately with the same number of keep-alive connections.
 //   - The same with a new connection for each check.
 //   - The latency of both at 70 % of the highest rate of checks.
-//   - With -postgres instead: CPU time of planed and PostgreSQL against that with bbolt, and rows written.
+//   - With -postgres, instead of the above: CPU time on PostgreSQL compared with bbolt, and the rows written.
 //   - Memory (RssAnon) per machine, compared with an empty plane.
 //
 // It prints a JSON document. The server runs in its own process, so that the client's work
@@ -231,8 +231,8 @@ func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Databa
 	if err := serve(); err != nil || db == nil {
 		return t, err
 	}
-	// The first check of a machine rewrites its row. Send these checks before the migration, because bbolt handles
-	// them faster.
+	// The first check of each machine rewrites the machine's row. Send these first checks before migrating to
+	// PostgreSQL, because bbolt handles them faster.
 	err = t.each(256)
 	t.stop()
 	if err == nil {

@@ -135,7 +135,7 @@ type onPostgres struct {
 	// WholeRatio is like Ratio, but includes the CPU time that both planes use between and after the rounds, for
 	// example for a vacuum.
 	WholeRatio float64 `json:"whole_ratio"`
-	Rows       float64 `json:"rows_written_per_check"` // in all tables, so heartbeats count too
+	Rows       float64 `json:"rows_written_per_check"` // all tables, including the replicas' heartbeats
 }
 
 func comparePostgres(o options, dir string, bolt *target) (*onPostgres, error) {
@@ -175,7 +175,7 @@ func comparePostgres(o options, dir string, bolt *target) (*onPostgres, error) {
 }
 
 func rowsWritten(db pgtest.Database) (float64, error) {
-	time.Sleep(11 * time.Second) // an idle session reports its statistics after ten seconds
+	time.Sleep(11 * time.Second) // an idle PostgreSQL connection reports its statistics only after ten seconds
 	out, err := db.SQL("SELECT sum(n_tup_ins + n_tup_upd + n_tup_del) FROM pg_stat_user_tables")
 	if err != nil {
 		return 0, err

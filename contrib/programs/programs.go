@@ -46,8 +46,7 @@ func Build(dir string, flags []string, names ...string) error {
 	return nil
 }
 
-// Plugins builds the first-party plugins in dir and locks them, as in a version directory
-// on a machine.
+// Plugins builds the first-party plugins in dir and writes plugins.lock, as in a version directory on a machine.
 func Plugins(dir string) error {
 	const name = "fleet-plugins"
 	if err := Build(dir, nil, name); err != nil {

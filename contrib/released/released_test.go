@@ -78,8 +78,8 @@ func programs(t *testing.T, root string) string {
 	return dir
 }
 
-// TestCommandsAndFlagsStay compares the help of all programs with the help of the released
-// ones. People have scripts that use these commands and flags, so none of them must disappear.
+// TestCommandsAndFlagsStay compares the help of all programs with the help of the released ones. Every released
+// command and flag must still exist, because people's scripts use them.
 func TestCommandsAndFlagsStay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("building the released programs takes too long for -short")

@@ -139,7 +139,8 @@ func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 	for _, fault := range []struct {
 		text         string // only messages with this text are lost
 		every, count int64
-	}{{"", 23, 150}, {"COMMIT\x00", 3, 40}, {"INSERT 0 1\x00", 3, 30}} { // the last two faults can lose the confirmation of a completed change
+		// The last two faults can drop PostgreSQL's confirmation of a change that has succeeded.
+	}{{"", 23, 150}, {"COMMIT\x00", 3, 40}, {"INSERT 0 1\x00", 3, 30}} {
 		var seen atomic.Int64
 		for _, r := range w.all {
 			r.network.CutIf(func(_ bool, data []byte) bool {

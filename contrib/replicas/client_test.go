@@ -175,7 +175,8 @@ func (m *machine) check() request {
 	return r
 }
 
-// order takes an order from its submission to its end. The plane must offer this order, and no earlier one.
+// order submits an order, and then claims it and reports its result as the machine m. The plane must offer this
+// order, not an earlier one.
 func (w *world) order(m *machine, id string, exit int) {
 	w.expect(200, w.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.Of(id).Digest().Hex(),
 		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
@@ -196,19 +197,20 @@ type traffic struct {
 	running sync.WaitGroup
 }
 
-// patient is a flag for planed. With this flag, a machine stays present for the duration `silence` after its last
-// check.
+// patient is the flag for planed that makes a machine stay present for the time `silence` after its last check.
 const silence, patient = 20 * time.Second, "--check-interval=10s"
 
 func (w *world) startTraffic() *traffic {
 	tr := &traffic{w: w}
 	w.t.Cleanup(tr.running.Wait)
-	var heard sync.Map // by machine: when it sent its last accepted check
+	var heard sync.Map // machine ID → time at which the machine sent its last accepted check
 	for i := range 2 {
 		m := w.admit(fmt.Sprint("box", i))
 		tr.repeat(func() {
 			sent, r := time.Now(), m.check()
-			r.body = r.body.(string) + strings.Repeat(" ", i*5000) // the plane authenticates large bodies with different code
+			// Pad the body of the second machine, because the plane authenticates large requests in a different code
+			// path.
+			r.body = r.body.(string) + strings.Repeat(" ", i*5000)
 			w.expect(200, w.url, r)
 			heard.Store(m.id, sent)
 		})

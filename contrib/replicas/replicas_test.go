@@ -204,12 +204,12 @@ func TestEachEventIsNotifiedOnce(t *testing.T) {
 		w.order(m, fmt.Sprint("job", jobs), 1)
 		w.await("the notification", func() bool { return count(jobs) > 0 })
 	}
-	// If a replica stops after it has sent an event but before it has saved that fact, the event is sent again. The
-	// test stops replicas between pairs of events, so the second event of a pair can arrive twice. Only the first
-	// must arrive exactly once.
+	// The test stops replicas only between pairs of events. A replica that stops after sending an event, but before
+	// recording that it was sent, causes the event to be sent again. The second event of a pair can therefore arrive
+	// twice, but the first must arrive exactly once.
 	pair := func() { fail(); fail() }
 	pair()
-	w.a.process.Signal(syscall.SIGSTOP) // a started first, so it is the replica that sends notifications
+	w.a.process.Signal(syscall.SIGSTOP) // replica a started first, so it sends the notifications
 	pair()
 	w.a.process.Signal(syscall.SIGCONT)
 	w.a.answers(200)

@@ -201,7 +201,9 @@ func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
 	w.b.start()
 	w.agree("plane.json", plane)
 	w.write(w.c.dir+"/replica.key", read(w.a.dir+"/replica.key"))
-	w.ok(os.Remove(w.c.dir + "/edition.json")) // now the age of c's files is unknown; c also gets another intermediate
+	// Without edition.json, the age of replica c's files is unknown. The next command also gives c a different
+	// intermediate CA.
+	w.ok(os.Remove(w.c.dir + "/edition.json"))
 	w.must("planed", "ca", "renew", "--data", w.c.dir, "--root-key", w.b.dir+"/root.next.key")
 	w.c.start()
 	w.agree("intermediate.key", key)

@@ -55,7 +55,7 @@ type world struct {
 	busy     atomic.Int64 // number of answers with status 503
 }
 
-// replica is a planed with its own directory, and its own network to the database.
+// replica is a planed with its own directory and its own proxy to the database.
 type replica struct {
 	w               *world
 	name, dir, addr string

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// Machines that were given a long interval may still be waiting for their next check. Every planed that starts later
-// must know that interval, whatever its own settings are.
+// A machine that was given a long check interval may still be waiting for its next check when the plane restarts.
+// Every planed that starts later must therefore remember the long interval, even if its own interval is shorter.
 func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	ctx, dir := t.Context(), t.TempDir()
 	ok := func(err error) {
@@ -46,7 +46,8 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	}
 	id := p.machines[0].Machine
 	serves(p, id, 600)
-	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"} // exceeds the default check rate, but an explicit interval does not grow
+	// At this interval, the checks exceed the default check rate. But the plane never lengthens an explicit interval.
+	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"}
 	serves(p, id, 0.2)
 
 	dsn, err := Migrate(ctx, binary, p.Dir, pgtest.NewDatabase(t).DSN())

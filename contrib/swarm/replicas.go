@@ -42,8 +42,8 @@ func Retry(ctx context.Context, f func() error) error {
 	return err
 }
 
-// Replica prepares a replica with its own directory and addresses. p must have served from PostgreSQL once.
-// A balancer must forward p.Addr and p.MTLSAddr to the replicas.
+// Replica prepares a replica with its own directory and addresses. p must have been started on PostgreSQL at least
+// once. A balancer must forward p.Addr and p.MTLSAddr to the replicas.
 func (p *Plane) Replica(name string, flags ...string) (*Plane, error) {
 	r := &Plane{Dir: p.Dir + "-" + name, binary: p.binary,
 		flags: slices.Concat(p.flags, flags, []string{"--replica-name", name, "--mtls-url", p.MTLS})}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Usage is what some processes have used.
+// Usage is the CPU time and memory that a group of processes uses.
 type Usage struct {
 	CPU    time.Duration
 	Memory int64 // anonymous resident memory, in bytes

@@ -244,8 +244,8 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 	}
 }
 
-// TestClockStepDuringRotation changes the machine's clock by up to ten years during each
-// rotation, and sets it back. In one of the rotations, agentd is killed as well.
+// TestClockStepDuringRotation changes the machine's clock by up to ten years during each rotation, and then corrects
+// it. In one of the rotations, agentd is killed as well.
 func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 	for name, off := range map[string]time.Duration{
 		"10 minutes": 10 * time.Minute, "a day": day, "10 years": 10 * year,

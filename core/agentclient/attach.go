@@ -25,7 +25,7 @@ type Size struct{ Rows, Cols uint16 }
 // Attachment holds the streams, options and callbacks for attaching to a session. Every field is optional.
 type Attachment struct {
 	Machine string    // the machine's name for hints, quoted for the shell
-	Stdin   io.Reader // the command's input; EOF or any read error except ErrDetached closes it
+	Stdin   io.Reader // the command's input; it ends at EOF, or at any read error except ErrDetached
 	Stdout  io.Writer
 	Stderr  io.Writer
 	Signals <-chan string // signal names without SIG, such as TERM
@@ -77,8 +77,8 @@ var ErrDetached = errors.New("detached; the session goes on")
 // ErrOutput means that the client could not write the session's output.
 var ErrOutput = errors.New("cannot write output")
 
-// CodeInputLost is the error code that Run returns if it takes over from another client process and some of
-// the input read by that process neither reached the session nor is in Attachment.Unsent.
+// CodeInputLost is the error code that Run returns if it takes over from another client process and finds that input
+// is missing: that process read bytes that never reached the session and are not in Attachment.Unsent.
 const CodeInputLost = "input_forgotten"
 
 // These errors report a signal that arrived while there was no connection to the session. Such a
@@ -99,7 +99,9 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 		req.ID = wire.NewSessionID()
 	}
 	f := newFollower(a, a.From)
-	f.input.writer = req.ID // use the session ID, so that a client process that takes over is the same writer
+	// Use the session ID as the writer ID, so that a client process that takes over counts as the same writer of
+	// input.
+	f.input.writer = req.ID
 	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)

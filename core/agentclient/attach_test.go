@@ -116,7 +116,9 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 
 func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	_, c := newAgent(t, func(n int, nc net.Conn, r *http.Request) {
-		if n > 2 { // a refusal proves that no earlier request started the session: an agent returns a session that exists
+		// If an earlier request had started the session, the agent would return that session. A refusal therefore
+		// proves that none did.
+		if n > 2 {
 			nc.Write([]byte("HTTP/1.1 409 Conflict\r\nContent-Length: 30\r\n\r\n" + `{"error":{"code":"draining"}}` + "\n"))
 		}
 	})
@@ -243,9 +245,8 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 	}
 }
 
-// The session host has sent everything and exited, so acknowledgements fail. A slow
-// client still reads all output and the exit code. A connection without an exit code ends
-// after readTimeout.
+// The session host has sent all output and exited, so the client's acknowledgements fail. A slow client must still
+// read all output and the exit code. If no exit code was sent, the client closes the connection after readTimeout.
 func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 	const total = 3 * frame.MaxData
 	b := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{Session: "s_1", End: total})

@@ -72,9 +72,9 @@ func (u *uplink) run(sent int64) error {
 	}
 }
 
-// closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last
-// output and its exit code can still arrive. closeWhenSilent therefore closes the connection only after a
-// read has waited for readTimeout. Time between reads is ignored, because writing the output can be slow.
+// closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last output and
+// its exit code can still arrive. closeWhenSilent therefore closes the connection only after a single read has been
+// blocked for readTimeout. Time between reads does not count, because writing to the local output can be slow.
 func (u *uplink) closeWhenSilent() {
 	tick := time.NewTicker(readTimeout)
 	defer tick.Stop()

@@ -54,7 +54,9 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 	late := time.AfterFunc(prepareSilence, f.silent)
 	resp, err := next()
 	if !late.Stop() {
-		f.silent() // wait for the timer's call to finish; silent is a sync.OnceFunc, so it does not run twice
+		// The timer has fired. silent is a sync.OnceFunc, so this call only waits until the timer's call has
+		// finished.
+		f.silent()
 	}
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {

@@ -14,8 +14,8 @@ import (
 )
 
 // These are the only request types that a machine can send to the person's ssh-agent. Other requests could remove
-// keys, or load a library on the person's computer. The request that names a destination is blocked too, so a machine
-// cannot use a key with a destination constraint.
+// keys, or load a library on the person's computer. The request that tells the ssh-agent the destination host is
+// blocked too, so a machine cannot use a key that is restricted to certain destinations.
 const (
 	sshAgentList = 11
 	sshAgentSign = 13

@@ -30,9 +30,9 @@ type Watching struct {
 // six bytes for one byte of a path.
 const maxEvent = 128 << 10
 
-// Watch calls each() for every event, in order. It returns when the context ends, each() fails or
-// the agent ends the watch. If the connection is lost, it reconnects and continues after the last
-// event. If the agent no longer has the next events, it sends the event wire.WatchOverflow.
+// Watch calls each() for every event, in order. It returns when the context ends, each() fails or the agent ends the
+// watch. If the connection is lost, Watch reconnects and continues after the last event. If the agent has already
+// discarded the events that follow, the agent sends the event wire.WatchOverflow.
 func (c *Client) Watch(ctx context.Context, w Watching, each func(wire.WatchEvent) error) error {
 	s := &watcher{client: c, Watching: w, each: each, persistent: persistent{patience: w.Patience, notice: w.Notice}}
 	return s.run(ctx, func() (bool, error) {

@@ -15,8 +15,8 @@ var versionText = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^v?(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-(\d{1,9})-g[0-9a-f]+|-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]*)?$`)
 })
 
-// Newer reports whether version a is newer than version b. If the versions cannot be compared, it returns
-// false, so fleet installs such a version only on request.
+// Newer reports whether version a is newer than version b. It returns false if the versions cannot be compared. In
+// that case, fleet updates only on request.
 func Newer(a, b string) bool {
 	x, y := versionText().FindStringSubmatch(strings.TrimSuffix(a, "-dirty")), versionText().FindStringSubmatch(strings.TrimSuffix(b, "-dirty"))
 	if x == nil || y == nil {
@@ -74,9 +74,9 @@ func comparePre(a, b string) int {
 
 func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// Offers reports whether the directories contain an artifact that is newer than the given version, regardless
-// of platform. It does not verify signatures. If it returns false, there is no update, and fleet does not have
-// to ask the machine for its version.
+// Offers reports whether the directories contain an artifact, for any platform, that is newer than the given version.
+// It does not verify signatures. If it returns false, there is no update, and fleet does not have to ask the machine
+// for its version.
 func Offers(dirs []string, version string) bool {
 	for _, dir := range dirs {
 		for _, p := range platforms {

@@ -228,7 +228,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 		{"stop db-90", 0, ""},
 		{"stop web-10", 0, ""},
 		{"stop web", fault.Usage, "matches 3 machines"},
-		{"stop db", 0, ""}, // no machine has exactly this name, so fleet accepts the prefix of a single name
+		{"stop db", 0, ""}, // no machine has exactly this name, so fleet accepts a unique prefix
 	} {
 		a.opened = nil
 		_, errOut, exit := a.run(strings.Fields(x.line)...)

@@ -48,8 +48,9 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 	}
 	if e.Action == wire.ActionAuditPrune {
 		through, err := strconv.ParseUint(e.Detail["through"], 10, 64)
-		// The plane records a pruning before it deletes the entries. If the plane was interrupted in between,
-		// "through" can be higher than the number of the last entry that was actually deleted.
+		// The plane logs the wire.ActionAuditPrune entry before it deletes the old entries. If the plane was
+		// interrupted in between, "through" can be higher than the number of the last entry that was actually
+		// deleted.
 		c.recorded = c.recorded || err == nil && through >= c.removed.Seq
 	}
 	c.head = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}

@@ -80,7 +80,9 @@ var runnable = map[string]func(Behalf, Reach) *command.Command{
 	},
 	"file": func(b Behalf, reach Reach) *command.Command {
 		c := fileCommand(reach)
-		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))} // ls and cat; large files are left to fleet-front, which can resume after a lost connection
+		// Keep only the subcommands ls and cat. For a large file, cat is left to fleet-front, which can resume after
+		// a lost connection.
+		c.Sub = []*command.Command{reads(b, c.Sub[0]), unless(begins(b, c.Sub[1]))}
 		return c
 	},
 	"host": func(b Behalf, _ Reach) *command.Command {
@@ -107,8 +109,8 @@ func reads(b Behalf, cmd *command.Command, flags ...string) *command.Command {
 	return unless(cmd, flags...)
 }
 
-// begins wraps a command so that it calls Behalf.Begin only on success. After a failure, the client process
-// reruns the command itself and reports the error.
+// begins wraps a command so that it calls Behalf.Begin after the command has succeeded. Begin releases the buffered
+// output to the client process. If the command fails, the client process reruns it and reports the error.
 func begins(b Behalf, cmd *command.Command) *command.Command {
 	run := cmd.Run
 	cmd.Run = func(ctx context.Context, c *command.Call) error {

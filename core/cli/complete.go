@@ -42,7 +42,8 @@ func completeValues(ctx context.Context, c *command.Call, s command.Slot) (found
 	case s.Takes("HOST"):
 		for _, l := range storedLinks(c) {
 			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
-			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) { // see operator.FindHost
+			// These commands also accept the name of a machine as HOST (see operator.FindHost).
+			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) {
 				found = append(found, command.Candidate{Word: l.Name, Description: l.Host})
 			}
 		}

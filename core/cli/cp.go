@@ -139,8 +139,8 @@ type copyRun struct {
 	furthest int64                     // the highest value of "reached" in any earlier attempt
 }
 
-// uselessTries is how many consecutive attempts must make no progress before fleet may give up. A timeout
-// alone could expire too early, because each attempt first spends time comparing the files already copied.
+// uselessTries is the minimum number of consecutive attempts without progress before fleet gives up. A timeout alone
+// could expire too early, because each attempt first spends time comparing the files already copied.
 const uselessTries = 5
 
 // attempts runs the copy, and retries whenever the connection is lost. It returns when the copy is complete or

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// cutCopy ends each attempt of a copy after one minute with an error. reaches() returns how many
-// bytes the attempt has copied by then.
+// cutCopy is a Target on which each copy attempt fails after one minute. reaches() returns how many bytes the attempt
+// has copied by then.
 type cutCopy struct {
 	fakeTarget
 	attempts int
@@ -28,7 +28,7 @@ func (c *cutCopy) DelegateCopy(_ context.Context, p agentclient.Copy) (agentclie
 	return agentclient.CopyOutcome{Begun: true}, true, errors.New("the cable broke")
 }
 
-// A slow copy continues as long as it makes progress.
+// fleet gives up on a copy only when it stops making progress. Slow progress is enough to continue.
 func TestCopyWithoutProgressGivesUp(t *testing.T) {
 	for name, x := range map[string]struct {
 		reaches  func(attempt int) int64
@@ -36,7 +36,8 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 	}{
 		"compared":  {func(int) int64 { return 1 << 30 }, 1 + uselessTries},
 		"new twice": {func(n int) int64 { return min(int64(n), 3) << 30 }, 3 + uselessTries},
-		"hardly": {func(n int) int64 { // only every fourth attempt copies more than all attempts before it
+		// Only every fourth attempt gets further than any earlier attempt.
+		"hardly": {func(n int) int64 {
 			if n%4 == 0 && n <= 40 {
 				return int64(n)
 			}

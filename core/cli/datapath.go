@@ -22,8 +22,9 @@ type Target interface {
 	agentclient.Dialer
 	ID() string
 	Name() string
-	// Control runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer.
-	// The verb "restart" starts the agent unless a person has stopped it.
+	// Control runs `agentd start` or `agentd stop` over SSH, which works even if the agent does not answer. The verb
+	// is "start", "stop" or "restart". "restart" is like "start", but does not start an agent that a person has
+	// stopped.
 	Control(ctx context.Context, verb string) (*wire.AgentStatus, error)
 	Close() error
 }

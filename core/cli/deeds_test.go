@@ -284,7 +284,8 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Error(err, time.Since(start))
 		}
-		// The cause of an interrupt is context.Canceled. await must not report it as a timeout.
+		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
+		// timeout.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
 		if _, err = await(ctx, m, waitTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {

@@ -146,7 +146,9 @@ func execOn(ctx context.Context, behalf Behalf, o *fanout.One, t Target, a *agen
 		}
 		at.From, at.Input, at.Unsent = before.output, before.input, before.unsent
 		if before.signal != 0 {
-			syscall.Kill(os.Getpid(), before.signal) // raise the signal again, so that our handler forwards it to the command
+			// This signal arrived before fleet-host died, and may not have reached the command. Raise it again, so
+			// that this process's handler forwards it.
+			syscall.Kill(os.Getpid(), before.signal)
 		}
 		within := ctx
 		if behalf != nil {
@@ -363,8 +365,9 @@ func attached(parent context.Context, o *fanout.One, t Target, with streams, run
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
 	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
-	restore()                                      // leave raw mode first, or the messages below would be misaligned
-	if err != nil || exit.Gone || exit.Code != 0 { // only on failure: commands like tput change terminal modes on purpose
+	restore() // leave raw mode first, or the messages below would be misaligned
+	// Reset the terminal modes only after a failure, because commands such as tput change them on purpose.
+	if err != nil || exit.Gone || exit.Code != 0 {
 		modes.reset()
 	}
 	if unread(err) {

@@ -38,7 +38,8 @@ func TestOverviewFitsInTenLines(t *testing.T) {
 	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: idWeb}}
 	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
 		FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
-	if len(rows) != 8 { // one line comes before the rows, and one after
+	// The overview prints one line before the rows and one after, so eight rows make ten lines.
+	if len(rows) != 8 {
 		t.Error(rows)
 	}
 }

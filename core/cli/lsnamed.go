@@ -33,8 +33,8 @@ type namedMachines struct {
 }
 
 func (n *namedMachines) fetch(ctx context.Context) (list wire.Machines, err error) {
-	// Resolve all arguments but the first in one batch. The first needs its own request, because only that
-	// response has the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
+	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
+	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
 	unique, _ := n.plane.Resolve(ctx, n.call.Args[1:])
 	for i, word := range n.call.Args {
 		if m, ok := unique[word]; ok && i > 0 {

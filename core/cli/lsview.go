@@ -126,7 +126,7 @@ func (v listView) grid(machines []wire.Machine) *grid {
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
 const shortID = 10
 
-// shareName reports whether any two machines have the same name, which is common if they share a host.
+// shareName reports whether any two machines have the same name, which is common for machines on the same host.
 func shareName(machines []wire.Machine) bool {
 	seen := make(map[string]bool, len(machines))
 	for i := range machines {

@@ -148,7 +148,9 @@ func checkMaterial(c *command.Call, kind string) error {
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 	for _, w := range leave {
-		if strings.HasPrefix(w, "/") { // not a machine, but a URL path that stands for an endpoint's unidentified callers
+		// A word that starts with "/" is the path of an endpoint of the plane. It stands for all callers of that
+		// endpoint that the plane cannot identify.
+		if strings.HasPrefix(w, "/") {
 			continue
 		}
 		if err := fanout.CheckWord(w); err != nil {
@@ -164,8 +166,9 @@ func resumes(c *command.Call, kind string) bool {
 	return c.Bool("resume") || kind != wire.MaterialGate && !c.Bool("abort") && !c.IsSet("to")
 }
 
-// leaving returns the clients that the rotation should not wait for: the --leave values and any positional
-// arguments. Each is a machine, or a URL path that stands for all unidentified callers of that endpoint.
+// leaving returns the clients that the rotation should not wait for: the --leave values and any positional arguments.
+// Each is a machine or the path of an endpoint of the plane. A path stands for all callers of that endpoint that the
+// plane cannot identify.
 func leaving(c *command.Call) []string { return append(c.StringSlice("leave"), c.Args...) }
 
 // rotateMaterial runs fleet rotate gate, url and ca.

@@ -10,7 +10,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// sampleRotation has two stragglers. One of them is an unknown caller.
+// sampleRotation returns a rotation with two stragglers: a machine, and an unidentified caller of the enroll
+// endpoint.
 func sampleRotation() wire.MaterialRotation {
 	return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialGate, State: wire.RotationRunning, Step: wire.StepRoll,
 		Version: 4, From: 4, To: 5, Target: 5, Retiring: 4, By: "person:dana", StartedAt: at("2026-01-02T03:00:00Z"), StepAt: at("2026-01-02T03:00:01Z"),

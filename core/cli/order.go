@@ -251,8 +251,8 @@ func orderShow(reach Reach) func(context.Context, *command.Call) error {
 	}
 }
 
-// askForCommand fetches the command of a started order from the machine over SSH, and stores it in o. The timeout is
-// short, because the machine may be offline.
+// askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
+// is short, because the machine may be offline.
 func askForCommand(ctx context.Context, c *command.Call, reach Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

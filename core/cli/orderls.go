@@ -91,8 +91,8 @@ func orderList(ctx context.Context, c *command.Call) error {
 	return orderGrid(list.Orders, time.Now()).write(screenOf(c))
 }
 
-// maxOrderTable limits the memory for the orders of a table or a JSON document, in bytes. More than 100,000
-// usual orders fit.
+// maxOrderTable limits the memory, in bytes, for the orders that are collected for a table or a JSON document. It is
+// enough for more than 100,000 typical orders.
 const maxOrderTable = 160 << 20
 
 // selectedMachines returns the IDs of the machines that a filter selects, or nil for an empty filter.

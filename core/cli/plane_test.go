@@ -134,7 +134,8 @@ func newFake(t *testing.T) *fakePlane {
 		p.did("person %s %s", req.Name, req.Role)
 		p.answer(w, wire.PersonInvited{Name: req.Name, Role: req.Role, Invitation: "fi_thesecret", ExpiresAt: *at("2026-01-02T00:00:00Z")})
 	})
-	mux.HandleFunc("POST "+wire.PathResolve, func(w http.ResponseWriter, _ *http.Request) { // as an older plane answers
+	// Answer 404, like an older plane that does not have this endpoint.
+	mux.HandleFunc("POST "+wire.PathResolve, func(w http.ResponseWriter, _ *http.Request) {
 		p.say(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound})
 	})
 	p.persons(mux)

@@ -147,9 +147,11 @@ type linked struct {
 	resolver sshconfig.Resolver
 	stderr   *command.Text
 
-	mu     sync.Mutex
-	ahead  net.Conn // an unused stream that Token opened, kept for the next Dial
-	dialed bool     // true after the first Dial; redials skip pre-opened streams, which may be dead
+	mu    sync.Mutex
+	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
+	// dialed is true after the first Dial. Later calls ask fleet-host for a new stream, because a stream that it
+	// opened in advance may be dead.
+	dialed bool
 	warned bool
 }
 

@@ -179,8 +179,8 @@ func behind(m wire.Machine) bool {
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }
 
-// barred reports whether a machine that has switched to a certificate has had its old bearer token used since its
-// last check-in. Such a use means that the machine lost its key, or that somebody else has the token.
+// barred reports whether the machine's old bearer token has been used since its last check, although the machine has
+// switched to a certificate. This means that the machine lost its key, or that somebody else has the token.
 func barred(m wire.Machine) bool {
 	at := m.Credential.BarredAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))

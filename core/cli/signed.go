@@ -199,9 +199,9 @@ func (s *signedMover) abort(ctx context.Context, now func() (wire.MaterialRotati
 	return s.sign(ctx, r, root, req)
 }
 
-// seen implements mover. A URL rotation proceeds only after a client has reached the new URL, so this method
-// connects to it. After the rotation, the method saves the new URL. The connection carries the login token, so
-// only a URL that the person has typed or signed is contacted.
+// seen implements mover. During a URL rotation, it connects to the new URL, because the rotation proceeds only after
+// a client has reached that URL. The connection carries the login token, so fleet connects only to a URL that the
+// person has typed or signed. When the rotation is done, fleet saves the new URL.
 func (s *signedMover) seen(ctx context.Context, r wire.MaterialRotation) {
 	if s.what != wire.MaterialURL {
 		return

@@ -35,7 +35,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	}
 }
 
-// idle is the state of a plane on which no rotation of the URL is running.
+// idle returns a value for fakePlane.rotates that reports that no URL rotation is running.
 func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.MaterialRotation {
 	return func(string) wire.MaterialRotation {
 		return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialURL, State: wire.RotationIdle, Version: 1,
@@ -78,7 +78,8 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	signs(to...)
 }
 
-// fleet sends the login session to the plane's new URL, so it uses that URL only if the person has named it.
+// fleet sends the token of the login session to the plane's new URL, so it uses that URL only if the person has typed
+// or signed it.
 func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	p := newFake(t)
 	var asked atomic.Int32

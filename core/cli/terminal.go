@@ -34,7 +34,8 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
 	c.AtAbort(func() { term.Restore(fd, state) })
-	at.Terminal = true // even piped output may end up on the terminal, for example through tee
+	// Set Terminal even if the output is piped, because it may still reach the terminal, for example through tee.
+	at.Terminal = true
 	if c.Typing != nil {
 		c.Typing()
 	}

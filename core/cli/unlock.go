@@ -99,8 +99,8 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", clean(text))
 }
 
-// suspicious is how far before an account lock fleet looks for added keys. It warns about those keys, because
-// an attacker may have added them.
+// suspicious is the length of the period before an account was locked in which new keys count as suspicious. fleet
+// warns about such keys, because an attacker may have added them.
 const suspicious = 24 * time.Hour
 
 // showKeysLeft lists a person's remaining SSH keys after their account is unlocked. It also prints a removal

@@ -71,9 +71,9 @@ type Command struct {
 	Min     int // the minimum number of arguments
 	Max     int // the maximum number of arguments, or -1 for no limit
 	Rest    Rest
-	// The Instead field lists flags that take the place of the arguments before `--`. For example, --all
-	// replaces a machine name. If one of these flags is set, no argument is allowed before `--`. The field
-	// applies only to RestRequired.
+	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a machine
+	// name. If one of these flags is set, no argument is allowed before `--`. The field applies only if Rest is
+	// RestRequired.
 	Instead []cli.Flag
 	Sub     []*Command
 	// Verbs are optional subcommands: unlike with Sub, the parent command can also run on its own. If the

@@ -65,7 +65,8 @@ func (a *App) unknownCommand(inv *invocation) error {
 		WithHint("%s", joined(near, commandLine(a.Name, "help", inv.path)+" lists the commands"))
 }
 
-// commandLine builds a command line such as "fleet help person key". "word" ("help" here) may be empty.
+// commandLine builds a command line such as "fleet help person key". In this example, `word` is "help". It may also
+// be empty.
 func commandLine(program, word string, path []*Command) string {
 	if word != "" {
 		program += " " + word

@@ -77,8 +77,8 @@ func (t *Text) Buffered() (b *Text, flush func() error) {
 	return &Text{w: w}, w.Flush
 }
 
-// MaxColumn is the maximum width of a cell that affects the alignment of a table. Without a limit, one huge cell from
-// a plane or a machine would make every row huge.
+// MaxColumn is the maximum width to which a table's column is padded. A row with a wider cell is not aligned. Without
+// a limit, one huge cell from a plane or a machine would make every row huge.
 const MaxColumn = 512
 
 // Columns prints rows as aligned columns, and escapes control characters in the cells.

@@ -62,8 +62,8 @@ func write(path string, data []byte, mode fs.FileMode, put func(tmp string) erro
 	}
 }
 
-// writeOnce writes a temporary file and calls put() to give it its final name. It returns
-// retry=true if the error came from the temporary file, so that another attempt can succeed.
+// writeOnce writes a temporary file and calls put() to give it its final name. "retry" is true if an operation on the
+// temporary file failed, in which case another attempt may succeed.
 func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) error) (retry bool, err error) {
 	dir := filepath.Dir(path)
 	f, err := CreateTemp(dir, filepath.Base(path))

@@ -40,7 +40,7 @@ type OpenAgent func(ctx context.Context, c *ssh.Conn, d place.Dirs) (Agent, erro
 // checkTimeout limits the wait for the first check.
 const checkTimeout = 45 * time.Second
 
-// lostAfter is a grace period. If agentd still has no working credential after this time, the install fails.
+// lostAfter is how long agentd may keep reporting that it has no working credential before the install fails.
 const lostAfter = 3 * time.Second
 
 // firstCheck waits until the plane has confirmed agentd's machine record.
@@ -64,9 +64,9 @@ func (r *run) firstCheck(ctx context.Context) (bool, string, error) {
 // probeTimeout limits the wait for the agent's probes.
 const probeTimeout = 15 * time.Second
 
-// blockersBeforeLogout returns a note that lists the agent's blockers. It applies only to an agent that was
-// started in the background from the installer's SSH login. Logging out may kill such an agent before it can
-// report its blockers to the plane.
+// blockersBeforeLogout returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
+// to the plane.
 func (r *run) blockersBeforeLogout(ctx context.Context) (note string) {
 	if r.record == nil || !slices.Contains(r.record.Needs, sdk.NeedBackground) {
 		return ""
@@ -125,8 +125,8 @@ func (r *run) awaitCheck(ctx context.Context, after time.Time) (wire.Identity, e
 			return id, r.credentialLost()
 		case id.Credential == wire.CredentialRevoked:
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit it again, run: %s", r.installCommand())
-		// Ignore a confirmation from before "after". It may predate this install, so it does not prove that checks
-		// work now (R5).
+		// Ignore a confirmation that is older than the "after" argument. It may predate this install, so it does not
+		// prove that checks work now (R5).
 		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
 			return id, nil
 		default:

@@ -23,9 +23,9 @@ func (r *run) formerLink() (l operator.Link, same bool, err error) {
 	return l, l.Host == r.o.Host && slices.Equal(l.SSHArgs, r.o.SSH.Args()), err
 }
 
-// refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several
-// checks to detect a clone, so refuseClone also uses a heuristic: the machine is already running, but its SSH
-// destination, OS machine ID and name have all changed.
+// refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several checks
+// to detect a clone, so refuseClone also uses a heuristic: the plane reports the machine as running, but this install
+// has a different SSH destination, OS machine ID and name.
 func (r *run) refuseClone(ctx context.Context) error {
 	l, same, err := r.formerLink()
 	if same || err != nil {

@@ -8,7 +8,7 @@
 //   - Every step looks for its own result, on the machine or on the plane. The installer does
 //     not store its progress. It skips a finished step because the result of the step exists.
 //   - The installation ID, the version directory, the credential and the service files are
-//     complete before a rename or a link gives them their final names.
+//     complete before a rename or a hard link gives them their final names.
 //   - The installation ID is created once, with a hard link, which cannot replace an existing file, so two
 //     installers use the same ID. The plane has at most one machine record per installation ID, so they also
 //     get the same machine.
@@ -71,7 +71,7 @@ type Env struct {
 	Plane Plane
 	// Whoami asks the plane who is logged in. Only Uninstall needs it.
 	Whoami func(ctx context.Context) (wire.Whoami, error)
-	// Links, PlaneURL and RootsPEM belong to the plane that the person is logged in to.
+	// Links, PlaneURL and RootsPEM describe the plane that the person is logged in to.
 	Links    *operator.Plane
 	PlaneURL string
 	RootsPEM string
@@ -273,7 +273,7 @@ func (r *run) admit(ctx context.Context) (bool, string, error) {
 		Name: r.o.Name, Labels: r.o.Labels, Scope: r.scope, ServiceManager: r.managerName(),
 	}
 	a, err := r.Plane.Admit(ctx, request)
-	// A machine that moves back from another plane may still have a record here, but no longer has the
+	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
 	// matching credential. Replace that record.
 	if err == nil && r.o.Replace && a.Status == wire.AdmitLiving && was.machine != "" && was.machine != a.Machine && was.plane != r.PlaneURL {
 		if _, err = r.Plane.Delete(ctx, a.Machine); err == nil {

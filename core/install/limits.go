@@ -25,7 +25,8 @@ var limitNames = map[string]string{
 	"realtime priority": "RTPRIO", "realtime timeout": "RTTIME",
 }
 
-// limitsScript prints the limits of the login, the defaults of systemd, and "exists" if the file $1 exists.
+// limitsScript prints the resource limits of the SSH login and systemd's default limits. It also prints "exists" if
+// the file $1 exists.
 const limitsScript = `cat /proc/self/limits && systemctl show | grep '^DefaultLimit'; [ ! -e "$1" ] || echo exists`
 
 // limitsFile returns the path of the drop-in, or "" if the service has none. The file name sorts before
@@ -74,8 +75,8 @@ func (r *run) removeLimits(ctx context.Context) error {
 	return nil
 }
 
-// higherLimits returns a unit setting for each hard limit that is higher in the login than in a system service.
-// The soft limit keeps its default. `out` is the output of limitsScript.
+// higherLimits returns a systemd unit setting for each hard limit that is higher for the SSH login than for a system
+// service. The soft limit keeps its default. `out` is the output of limitsScript.
 func higherLimits(out string) (settings string) {
 	defaults := map[string]string{}
 	for line := range strings.Lines(out) {

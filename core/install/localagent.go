@@ -44,9 +44,8 @@ func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 	return st, err
 }
 
-// Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which
-// would also count this program's own session. If a session starts just after the decision, it survives the
-// update (R34).
+// Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which would
+// also count this program's own session. A session that starts just after the decision survives the update (R34).
 func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
 	st, err := a.Status(ctx)
 	if err != nil {

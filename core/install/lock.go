@@ -94,8 +94,8 @@ func (r *run) lock(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	// Exit status 92 normally means a full disk. But after a disk error, a file system can be read-only although
-	// `test -w` succeeds. The next case reports that error.
+	// Exit status 92 normally means a full disk. But the script also exits with 92 if a disk error has made the file
+	// system read-only while `test -w` still succeeds. The next case reports that error.
 	case res.Exit == 90, res.Exit == 92 && !strings.Contains(res.Stderr, "Read-only file system"):
 		return locked(fmt.Sprint(res.Exit))
 	case res.Exit != 0:

@@ -71,10 +71,10 @@ func (r *run) mayLeave(ctx context.Context, was admission) error {
 // withdrawTimeout is the time limit for deleting the machine record after a failed install.
 const withdrawTimeout = 15 * time.Second
 
-// withdraw deletes the machine record that a failed install created, and returns the install's error
-// (`cause`), possibly with an added hint. It keeps a record that may still be needed: the machine has checked
-// in or is trying to, the agent only needs to be started, or another install has taken over. After an
-// interrupt it skips the cleanup, so that the command exits at once.
+// withdraw deletes the machine record that a failed install created, and returns the install's error (`cause`),
+// possibly with an added hint. It keeps the record if it may still be needed: if the machine has checked in or is
+// trying to, if the agent only needs to be started, or if another install has taken over. After an interrupt it skips
+// the cleanup, so that the command exits at once.
 func (r *run) withdraw(ctx context.Context, cause error) error {
 	f, id := fault.Of(cause), r.admitted.Machine
 	if r.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == "install_running" {

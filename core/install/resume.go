@@ -17,7 +17,7 @@ import (
 
 // An upload continues on a new connection if its connection is lost.
 //
-//   - The lock ends with the connection. The upload continues only if the lock file is unchanged,
+//   - Losing the connection frees the install lock. The upload continues only if the lock file is unchanged,
 //     because then no other installer has changed the installation.
 //   - SFTP writes out of order, so the length of the file proves nothing. The upload keeps all blocks before
 //     the first one with a wrong hash. The "verify" step checks the result as always (R3).
@@ -34,7 +34,8 @@ const (
 func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how string, err error) {
 	lock, _, lockErr := r.remote.ReadFile(ctx, path.Join(r.dirs.Data, "install.lock"), 0)
 	how, err = r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
-	if r.borrowed || lockErr != nil { // a Tryout has no lock file, so its upload cannot be resumed
+	// Do not resume if the caller owns the connection, or if the lock file cannot be read. A Tryout has no lock file.
+	if r.borrowed || lockErr != nil {
 		return how, err
 	}
 	var best int64

@@ -107,7 +107,8 @@ func (r *run) rollBack(ctx context.Context, why error) error {
 		if err := setCurrent(ctx, r.remote, r.dirs.Data, r.former); err != nil {
 			return false, "", err
 		}
-		// A later rollback must not return to the version that failed.
+		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
+		// later rollback does not return to the failed version.
 		if former := r.found.previous; former != r.former {
 			if err := setPrevious(ctx, r.remote, r.dirs.Data, former); err != nil {
 				return false, "", err

@@ -97,8 +97,8 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 			WithHint("fleet start %s", r.admitted.Machine)
 	}
 	running := reg.Before.State == sdk.StateRunning
-	// "stale" means that the running agentd needs a restart. For example, agentd still runs the former version if an
-	// earlier install was interrupted after it made its version current.
+	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
+	// interrupted after it made the new version current, so that agentd still runs the former version.
 	stale := running && (r.former != "" || moved || !r.runsVersion(ctx, r.version) || r.missesCredential(ctx))
 	switch {
 	case r.trial:
@@ -112,7 +112,8 @@ func (r *run) service(ctx context.Context) (bool, string, error) {
 				return false, "", err
 			}
 		}
-		// Mark the new version as failed in advance. The mark is cleared once that version completes a check.
+		// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
+		// version completes a check.
 		r.setHeld(ctx, r.version)
 		err := r.try(ctx, r.version, false)
 		if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred { // a session or other work has just started

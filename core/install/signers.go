@@ -33,8 +33,8 @@ func (r *run) signers(ctx context.Context) (note string, err error) {
 			return note, nil
 		}
 	}
-	// Keys that may sign only orders were authorized by the old signers, so remove them together with those
-	// signers. The exception is an already admitted machine that is getting its first signer.
+	// Keys that may sign only orders were authorized by the old signers, so remove these keys when the signers are
+	// replaced. Keep them if an already admitted machine is only getting the person's key as its first signer.
 	if len(r.o.StatementSigners) > 0 || !r.secret.Empty() {
 		if _, err := r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.OrderSignersFile), []byte("\n"), 0o600, false); err != nil {
 			return "", fmt.Errorf("cannot write the signers: %w", err)

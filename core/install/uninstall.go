@@ -96,8 +96,9 @@ func (r *run) mayDelete(ctx context.Context, missing error) error {
 	return err
 }
 
-// ownFallback begins a script whose $1 is the data directory and whose $3 is the fallback directory. Any account
-// can create the fallback directory, so the script clears $3 unless both directories have the same owner.
+// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from place.Dirs.Fallback.
+// Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
+// owner.
 const ownFallback = `
 owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 [ -n "$3" ] && [ "$(owner "$3")" = "$(owner "$1/.")" ] || set -- "$1" "$2" ''`

@@ -60,8 +60,8 @@ func (r *run) update(ctx context.Context) error {
 	if err := r.requireIdle(ctx); err != nil {
 		return err
 	}
-	// Mark the version as failed in advance, and clear the mark after a successful check. If this process dies
-	// in between, automatic updates will not retry the version.
+	// Exclude the new version from automatic updates until it has completed a check. If this process dies before
+	// then, automatic updates will not retry the version.
 	if err := r.setHeld(ctx, r.art.ID); err != nil && r.automatic {
 		return err
 	}
@@ -138,7 +138,9 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	switch {
 	case err != nil:
 		return doc, err
-	case !r.planeAnswers: // only a successful check can show that the new version works
+	// Defer the update while the plane does not answer, because only a successful check can show that the new version
+	// works.
+	case !r.planeAnswers:
 		return doc, fault.New(fault.NotYet, wire.CodeDeferred, "the update is deferred because the plane does not answer the machine's checks")
 	case !artifact.Newer(art.Manifest.Version, st.Version):
 		return doc, ErrNothing
@@ -196,7 +198,7 @@ func (r *run) requireIdle(ctx context.Context) error {
 	return nil
 }
 
-// settleTime limits how long an update waits for the hosts of ended sessions to exit.
+// settleTime limits how long an update waits for session hosts to exit after their commands have ended.
 const settleTime = 10 * time.Second
 
 // settledStatus returns agentd's status. agentd counts a session until the session host has saved the exit code,
@@ -240,7 +242,7 @@ func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	if f == nil || f.Code != wire.CodeNotFound && !(besideSessions && f.Code == wire.CodeDeferred) {
 		return err
 	}
-	// This agentd is too old to support trial runs, at least while sessions are running. Switch the "current"
+	// This agentd is too old for trial runs, or too old to start one while sessions are running. Switch the "current"
 	// symlink directly, and then restart agentd.
 	if !besideSessions {
 		if err := r.requireIdle(ctx); err != nil {
@@ -253,9 +255,8 @@ func (r *run) try(ctx context.Context, id string, besideSessions bool) error {
 	return r.restartInto(ctx, restart)
 }
 
-// makeCurrent makes the new version current after a successful check. It first verifies that the new version
-// is still running. If that version has crashed, the former version has taken over and may have sent the
-// check.
+// makeCurrent makes the new version current after a successful check. It first verifies that the new version is still
+// running, because after a crash the former version takes over and may have sent that check.
 func (r *run) makeCurrent(ctx context.Context, id string) error {
 	if !r.runsVersion(ctx, id) {
 		return fault.New(fault.Failure, "version_ended", "version %.12s started but did not keep running", id)

@@ -26,7 +26,7 @@ func (busy) Sessions(context.Context) (*wire.Sessions, error) {
 	return &wire.Sessions{Sessions: []wire.Session{{State: wire.SessionRunning}}}, nil
 }
 
-// oneSession is an agent with one session, whose host exits at hostEnds.
+// oneSession is an agent with one session. The session host exits at the time hostEnds.
 type oneSession struct {
 	busy
 	state    string

@@ -47,7 +47,7 @@ func stalled(f *os.File) bool {
 }
 
 // StopScript makes Ctrl-C also stop the shell script that started this process. bash aborts a script only if
-// the running command dies from SIGINT, so in a foreground script StopScript kills this process with that
+// the running command dies from SIGINT. In a foreground script, StopScript therefore kills this process with that
 // signal. Otherwise it returns, because other callers expect exit code 130.
 //
 // Call StopScript just before an exit with the code 130. sig is the signal that this process caught.

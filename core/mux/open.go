@@ -25,8 +25,8 @@ import (
 type Options struct {
 	Program string // the path of fleet-host
 	Socket  string // the socket of the shared fleet-host (see quick.Socket)
-	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new
-	// fleet-host. The earlier fleet-host then finishes its work and ends.
+	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new shared
+	// fleet-host. If an older fleet-host still listens there, it then finishes its work and exits.
 	Former string
 
 	// Private starts a fleet-host for this process only. That fleet-host ends together with this

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Address is the locally stored address for sending signed orders to a machine. It is never taken from the
-// plane (R37). Each machine's address is in a separate file, because fleet reads it on every connection and
-// there may be thousands of machines.
+// Address is the local record of a machine's order address, which fleet needs to sign and encrypt orders for that
+// machine. It is never taken from the plane (R37). Each machine's address is in a separate file, because fleet reads
+// it on every connection and there may be thousands of machines.
 type Address struct {
 	Name string `json:"name,omitempty"` // the machine's name; set only for manually entered addresses
 	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
@@ -29,8 +29,8 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 	return a, durable.ReadJSON(p.file(addressDir, machine), &a)
 }
 
-// FindAddressed returns the machine that has this exact name or ID among those with a stored order address.
-// Only the fields Machine and Name of the result are set.
+// FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
+// address. Only the fields Machine and Name of the result are set.
 func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
 	files, err := os.ReadDir(p.file(addressDir))
 	if err != nil && !os.IsNotExist(err) {
@@ -62,9 +62,9 @@ func (p *Plane) KeepAddress(machine string, a Address) error {
 	return writeJSON(filepath.Join(dir, machine), a)
 }
 
-// LearnAddress stores the order address and agent version that a machine reported over a verified SSH
-// connection. An agent reports an empty address just after it starts, so an empty value overwrites the stored
-// address only if the version has changed.
+// LearnAddress stores the order address and agent version that a machine reported over a verified SSH connection. An
+// empty address overwrites the stored one only if the version has changed, because an agent that has just started
+// also reports an empty address.
 func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
 	known, err := p.Address(machine)
 	if err != nil {

@@ -148,8 +148,8 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 	return Link{}, false, nil
 }
 
-// UninstallAtHost returns the command line that uninstalls the agent by SSH destination, leaving the machine
-// record alone. The destination is written so that fleet cannot mistake it for a machine name.
+// UninstallAtHost returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
+// therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
 func (l Link) UninstallAtHost() []string {
 	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
 	if l.Scope != "" {

@@ -16,7 +16,7 @@ import (
 //
 // The invariants: fleet stores a root certificate only after the plane has presented a chain that matches
 // the pin, and sends no token before that. A pin is never ignored. Only `fleet login` can replace the root
-// certificate that is stored with a login, so a stray variable cannot send the login session to another
+// certificate that is stored with a login, so a stray environment variable cannot send the login session to another
 // server.
 
 // RootsOfPin fetches the plane's root certificate, verifies it against the pin, and returns it as PEM. The
@@ -31,8 +31,8 @@ func RootsOfPin(ctx context.Context, url, pin string) (string, error) {
 // openPinned is like OpenPlane, but also accepts a plane that this computer does not know yet. It then fetches
 // and stores the plane's root certificate. The default plane does not change.
 //
-// A container often has no home directory that it can write to. In that case, if "token" is true, the root
-// certificate stays in memory.
+// A container often has no home directory that it can write to. If the caller has an automation token
+// ("token" is true), openPinned then keeps the root certificate only in memory.
 func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Plane, error) {
 	var noState error
 	p, err := d.OpenPlane(url)

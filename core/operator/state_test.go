@@ -85,7 +85,7 @@ func TestStateIsPerPlane(t *testing.T) {
 	}
 }
 
-// Somebody else has moved the plane from a.example to b.example.
+// The plane has moved from a.example to b.example, and the move was not made from this computer.
 func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 	d := dirs(t)
 	root := func(content string) string {

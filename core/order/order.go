@@ -2,9 +2,9 @@
 //
 // An order is a signed text (wire.Order). The workstation encrypts the text and its signature for the
 // machine, so the plane cannot read them. The plane still needs to know which orders are equal, which ones
-// replace each other, and which ones must not run at the same time. For that, it gets digests of the secret
-// values. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
-// learns. The plane therefore cannot find the secret values by hashing likely guesses.
+// replace each other, and which ones must not run at the same time. For that, it gets digests of the relevant
+// fields. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
+// learns. The plane therefore cannot recover these fields by hashing likely guesses.
 //
 // The package knows neither planes nor SSH.
 package order
@@ -68,8 +68,8 @@ func (a Address) digest(purpose string, value []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Submission encrypts an order for the machine. `text` is the order as it was signed. The order must
-// contain this address.
+// Submission encrypts an order for the machine. `text` is the order as it was signed. The order's Audience and
+// Recipient must match a.
 func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.Recipient {
 		return nil, errors.New("the order was signed for another address")
@@ -150,7 +150,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 // Secret returns the private key in text form, for storage in a private file.
 func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
 
-// Recipient returns the public half of the key, which belongs in Address.Recipient.
+// Recipient returns the public key, which is used as Address.Recipient.
 func (k *Key) Recipient() string { return k.id.Recipient().String() }
 
 // ErrUnreadable means that an order is damaged or encrypted for another key.

@@ -71,7 +71,7 @@ const (
 	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
 	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
 	GroupsFile       = "groups"        // the account's group IDs, recorded so that the next agentd can detect a removed group
-	RestartingFile   = "restarting"    // in the runtime directory; agentd writes it before exiting for a restart
+	RestartingFile   = "restarting"    // written before agentd exits for a restart; kept in the runtime directory instead
 	LatchFile        = "latch"
 	DrainFile        = "drain" // while this file exists, the machine starts no new sessions
 	SessionsDir      = "sessions"
@@ -133,9 +133,9 @@ func Resolve(f Facts) (Dirs, error) {
 // an agent cannot use /run/user/UID, which disappears when the user manager ends.
 func (d Dirs) WithoutLogin(uid int) Dirs { return userDirs(d, Facts{UID: uid}) }
 
-// Fallback returns the directory for files that cannot be written because the data directory is full or read-only.
-// Normally this is the runtime directory. If the runtime directory is inside the data directory, Fallback returns a
-// path in /dev/shm or /tmp instead. Another account may create that path first, so callers must check its owner.
+// Fallback returns the directory to write files to when the data directory is full or read-only. Normally this is the
+// runtime directory. If the runtime directory is inside the data directory, Fallback returns a path in /dev/shm or
+// /tmp instead. Another account may have created that path first, so callers must check its owner.
 func (d Dirs) Fallback(goos string) string {
 	switch {
 	case d.Runtime != d.Data+"/run":
@@ -166,8 +166,8 @@ func userDirs(d Dirs, f Facts) Dirs {
 	return d
 }
 
-// MachineDigest hashes the trimmed machine ID with SHA-256 and returns the first 16 hexadecimal digits.
-// If there is no ID, it returns "local".
+// MachineDigest hashes the trimmed OS machine ID with SHA-256 and returns the first 16 hexadecimal digits. If there
+// is no ID, it returns "local".
 func MachineDigest(machineID string) string {
 	id := strings.TrimSpace(machineID)
 	if id == "" || id == "uninitialized" {

@@ -2,7 +2,7 @@ package place
 
 import "testing"
 
-// Without their IDs, two Macs that share a home directory would use the same data directory.
+// Without their OS machine IDs, two Macs that share a home directory would use the same data directory.
 func TestResolveNeedsMachineIDOnDarwin(t *testing.T) {
 	f := Facts{Scope: User, OS: "darwin", Account: "dana", UID: 501, Home: "/Users/dana"}
 	if d, err := Resolve(f); err == nil {

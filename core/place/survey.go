@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A home directory can contain a data directory whose name does not match the host's machine ID. Either
+// A home directory can contain a data directory whose name does not match the host's OS machine ID. Either
 // the host has a new ID, or the directory belongs to another host that shares the home.
 //
 // The invariant: a host uses at most one data directory in a home, and never takes over one whose agent runs
@@ -39,11 +39,11 @@ func PerHost(data string) bool {
 		(id == "local" || len(id) == 16 && strings.Trim(id, "0123456789abcdef") == "")
 }
 
-// SurveyScript lists installations without changing anything. $1 is the data directory that Resolve computes.
-// The script examines every directory in its arguments. If $1 holds no installation, it also examines the
-// siblings of $1. For each installation, it prints four NUL-terminated fields: the directory, the digest and
-// the name from HostFile, and a list of flags such as "locked". The flag "here" relies on /proc/locks, which
-// lists only this host's processes.
+// SurveyScript lists installations without changing anything. $1 is the data directory that Resolve computes. The
+// script examines every directory in its arguments. If $1 holds no installation, it also examines the siblings of $1.
+// For each installation, it prints four NUL-terminated fields: the directory, the host's digest from HostFile, the
+// host's name from HostFile, and a list of flags such as "locked". The flag "here" means that a process on this host
+// holds the lock. It relies on /proc/locks, which lists only this host's processes.
 const SurveyScript = `
 if [ -e "$1/installation" ]; then found=yes; else set -- "${1%/*}"/* "$@"; found=; fi
 for d; do
@@ -144,9 +144,9 @@ func (s Survey) Runs(h Host) string {
 	return s.Own(h)
 }
 
-// Rival returns the name of another host that is running the agent from `data`, or "". It is needed because
-// Own cannot distinguish hosts with the same OS machine ID. Rival ignores a lock if h itself ran the agent
-// last, because a file server can keep the lock after h has crashed.
+// Rival returns the name of another host that is running the agent from `data`, or "". It is needed because Own
+// cannot distinguish hosts with the same OS machine ID. If h itself ran the agent last, Rival returns "" even if the
+// directory is locked, because a file server can keep the lock after h has crashed.
 func (s Survey) Rival(h Host, data string) string {
 	for _, c := range s {
 		if c.Data == data && c.Elsewhere && c.Last.Name != h.Name {

@@ -61,8 +61,8 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 	s := c.signer
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// When a machine changes owner, the signed path omits the machine ID, so one signature can cover several
-	// machines. For all other changes, the signed path equals the request path.
+	// A signature is reused only for machine transfers: their signed path omits the machine ID, so one signature can
+	// cover several machines. For all other changes, the signed path equals the request path.
 	if what.Path != path && what == s.of && (s.touch || !touch) && time.Since(s.at) < reusable {
 		return s.header, nil
 	}

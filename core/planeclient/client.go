@@ -133,7 +133,7 @@ func (c *Client) At(plane string) (*Client, error) {
 	return &n, nil
 }
 
-// As returns a client for the same plane with another token.
+// As returns a copy of the client that authenticates with a different token.
 func (c *Client) As(token secret.Text) *Client {
 	n := *c
 	n.token = token

@@ -62,9 +62,9 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 // the request on a new connection.
 const standbyAfter = time.Second
 
-// send sends a request. The network may have silently dropped a shared connection while it was idle. If
-// such a connection does not answer a GET request in time, send repeats the request on a new
-// connection, and returns the first response.
+// send sends a request. The network may have silently dropped a shared connection while it was idle. If a GET request
+// on a reused connection gets no response within standbyAfter, send repeats it on a new connection, and returns
+// whichever response arrives first.
 func (c *Client) send(req *http.Request) (*http.Response, error) {
 	if !c.kept || req.Method != http.MethodGet {
 		return c.http.Do(req)
@@ -106,6 +106,6 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// personProtocols is the ALPN list for the TLS handshake. Machines send no ALPN list, so an overloaded plane
-// uses it to recognize people and serve them first (R19).
+// personProtocols is the ALPN list for the TLS handshake. Machines send no such list. An overloaded plane can
+// therefore tell people from machines, and serve people first (R19).
 var personProtocols = []string{"http/1.1"}

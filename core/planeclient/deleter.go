@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Deleter batches concurrent Delete calls into one request. Once a Delete call has returned, no later request
-// includes its machine. All calls must use the same context.
+// Deleter batches concurrent Delete calls into one request. A Delete call leaves nothing queued: once it has
+// returned, no further request is sent for its machine. All calls must use the same context.
 type Deleter struct {
 	client  *Client
 	alone   chan struct{} // semaphore that limits concurrent single-machine requests
@@ -63,7 +63,7 @@ func (d *Deleter) send(ctx context.Context, group *deletions) {
 	}
 	d.mu.Unlock()
 	if group.err = ctx.Err(); group.err == nil {
-		// An interrupt does not cancel the request, so that fleet can say which machines are deleted.
+		// An interrupt does not cancel the request, so that fleet can still report which machines were deleted.
 		group.answer, group.err = ask[wire.Deletions](context.WithoutCancel(ctx), d.client, "POST", wire.PathDeletions, wire.DeletionsRequest{Machines: group.ids})
 	}
 }

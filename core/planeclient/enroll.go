@@ -23,7 +23,8 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	if err != nil {
 		return a, err
 	}
-	// Do not trust the plane's URL and code: people will open the URL and paste the code into a shell.
+	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
+	// code into a shell.
 	a.URL = c.own(a.URL)
 	code, ok := wire.NormalCode(a.Code)
 	if !ok {

@@ -92,8 +92,8 @@ type machinePage struct {
 	err    error
 }
 
-// eachPage fetches the next page while each() handles the current one. A slow each(), such as one that writes
-// to a pager, cannot make a request time out.
+// eachPage fetches the next page while each() handles the current one. Time spent in each(), for example while it
+// writes to a pager, does not count toward the time limit for the requests.
 func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
 	var ahead sync.WaitGroup
 	defer ahead.Wait()

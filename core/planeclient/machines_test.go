@@ -13,9 +13,8 @@ import (
 
 const oneID, otherID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", "m_bbbbbbbbbbbbbbbbbbbbbbbbbb"
 
-// A plane that was taken over must not make fleet act on a machine that the person did not name.
-// Such a plane must also not get its own commands into the hints of fleet, because people copy and
-// run them.
+// A compromised plane must not be able to make fleet act on a machine that the person did not name. It must also not
+// be able to inject commands into fleet's hints, because people copy and run them.
 func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 	for _, id := range []string{otherID, "m_x; reboot"} {
 		c := client(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -39,8 +38,8 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 	}
 }
 
-// fleet delete removes the link of a machine that the plane reports as deleted. The client must therefore refuse such
-// a report if it names another machine than the requested one.
+// `fleet delete` removes the link of a machine that the plane reports as deleted. The client must therefore refuse a
+// report that names any machine other than the requested one.
 func TestDeletionOfAnotherMachineIsRefused(t *testing.T) {
 	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

@@ -10,7 +10,7 @@ import (
 
 func personPath(name string) string { return wire.PathPersons + "/" + url.PathEscape(name) }
 
-// Persons lists the plane's users and pending invitations.
+// Persons lists the people who are registered at the plane, and the pending invitations.
 func (c *Client) Persons(ctx context.Context) (wire.Persons, error) {
 	return ask[wire.Persons](ctx, c, "GET", wire.PathPersons, nil)
 }

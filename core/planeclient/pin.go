@@ -34,9 +34,9 @@ func ParsePin(s string) ([sha256.Size]byte, error) {
 	return pin, nil
 }
 
-// VerifyPin makes first contact with a plane, trusting only the pin (hash) of its root key. The plane's
-// certificate chain must include the pinned root, verify against it, and be valid for the URL's host.
-// VerifyPin returns the root certificate as PEM, for later connections.
+// VerifyPin connects to a plane for the first time, trusting only the pin (hash) of its root key. The plane's
+// certificate chain must include the pinned root, verify against it, and be valid for the URL's host. VerifyPin
+// returns the root certificate as PEM, for later connections.
 func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
 	return VerifyPinVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
 }

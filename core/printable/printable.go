@@ -50,9 +50,9 @@ func hidden(r rune) bool {
 		r >= 0xa0 && (unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Other_Default_Ignorable_Code_Point))
 }
 
-// appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If "lines" is true, line
-// breaks and tabs stay as they are. Valid JSON stays valid, because non-JSON escapes are used only for C0
-// controls and invalid UTF-8, which JSON strings cannot contain.
+// appendEscaped appends s with escapes for hidden characters and invalid UTF-8. If "lines" is true, line breaks and
+// tabs stay as they are. Valid JSON stays valid: the only escape that JSON lacks, \xNN, is used for C0 controls and
+// invalid UTF-8, and JSON strings cannot contain either.
 func appendEscaped(dst []byte, s string, lines bool) []byte {
 	for i := 0; i < len(s); {
 		r, n := utf8.DecodeRuneInString(s[i:])

@@ -1,10 +1,10 @@
-// Package proxy sends requests for the plane through a proxy. Every client of the plane uses
+// Package proxy sends requests to the plane through a proxy. Every client of the plane uses
 // Setting.Apply, so all requests of a program take the same route.
 //
 // The invariants:
 //
-//   - The proxy gets only a tunnel. The client verifies the plane through the tunnel with the plane's
-//     roots alone. Trusting a root for an https:// proxy does not make it trusted for the plane.
+//   - The proxy only tunnels the TLS connection. The client verifies the plane's certificate against the plane's
+//     roots alone. A root that is trusted for an https:// proxy is not automatically trusted for the plane.
 //   - The URL can contain a password, so a Setting does not print the URL.
 //   - No error names the proxy or quotes its response, because agentd's errors reach the plane in blockers
 //     and logs (R18).
@@ -83,8 +83,8 @@ func (s Setting) Address() string {
 	return u.Scheme + "://" + u.Host
 }
 
-// UsedFor reports whether requests for an https:// URL go through the proxy. As in net/http, the proxy is bypassed if
-// the target is a loopback address, or if the proxy's URL is invalid.
+// UsedFor reports whether requests to `target`, an https:// URL, go through the proxy. As in net/http, the proxy is
+// bypassed if the target is a loopback address, or if the proxy's URL is invalid.
 func (s Setting) UsedFor(target string) bool {
 	u, err := url.Parse(target)
 	if err != nil {

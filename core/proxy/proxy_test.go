@@ -66,7 +66,7 @@ func TestLoginReplacesOnlySettingOfLogin(t *testing.T) {
 	}
 }
 
-// FuzzPassword checks that no part of a password becomes the address or a part of an error.
+// FuzzPassword checks that no part of a password appears in the proxy's address or in an error.
 func FuzzPassword(f *testing.F) {
 	for _, s := range []string{"", "x", "12/x", "12#x", "1?x", "a@b", "a@b/", "%zz", "a b", "\n"} {
 		f.Add(s)

@@ -63,7 +63,8 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	return t
 }
 
-// withoutProxy wraps dial() so that its errors also explain why the proxy was ignored.
+// withoutProxy wraps dial() for a direct connection that is made because the proxy's URL is invalid. It adds that
+// reason to dial errors.
 func withoutProxy(dial dialFunc, why error) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)

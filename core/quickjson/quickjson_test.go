@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// sample has every kind of field, also kinds that only encoding/json decodes.
+// sample has every kind of field, including those that only encoding/json can decode.
 type sample struct {
 	wire.Machine
 	Small uint8      `json:"small"`

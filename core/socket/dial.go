@@ -28,9 +28,9 @@ func CheckServer(c *net.UnixConn, uids ...int) error {
 	return nil
 }
 
-// DialPrivate connects to one of this account's sockets, which must be in a private directory. Root can also
-// connect to the sockets of other accounts. DialPrivate checks the directory and the server, so the caller
-// can send secrets at once.
+// DialPrivate connects to one of this account's sockets, which must be in a private directory. If this process runs
+// as root, it can also connect to the sockets of other accounts. DialPrivate checks the directory and the server, so
+// the caller can send secrets at once.
 func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
 	owner, err := privateDir(filepath.Dir(path))
 	if err != nil {

@@ -3,7 +3,7 @@
 //
 // A private socket connects two processes of one account. The server accepts no other account
 // (OwnPeer), and the client sends nothing to a server that runs as another account (CheckServer).
-// Another account could otherwise create the directory of the socket first, for example in /tmp.
+// The client has to check because another account could have created the socket's directory first, as in /tmp.
 package socket
 
 import (

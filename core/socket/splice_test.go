@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/socket"
 )
 
-// lumps is a reader that returns its data in pieces. sizes has the lengths of these pieces. After
-// the last length, the first one is used again.
+// lumps is a reader that returns its data in pieces. It takes the length of each piece from the field "sizes", and
+// starts over at the end of that list.
 type lumps struct {
 	all   []byte
 	sizes []int

@@ -99,10 +99,10 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 	return a.dialBridge(ctx, socket)
 }
 
-// socketScript exits with status 0 if the agent's socket, $2, exists. It rejects a socket directory that is in
-// /tmp and belongs to another account, because older bridge programs do not check the owner. It reports the
-// agent as stopped only if the socket is missing, or if the server has refused a channel to the socket ($4 is
-// "refused").
+// socketScript exits with status 0 if the agent's socket, $2, exists (see socketError for other statuses). It rejects
+// a socket directory that is in /tmp and belongs to another account, because older bridge programs do not check the
+// owner. It checks for the latch, and so can report the agent as stopped, only in two cases: the socket is missing,
+// or the server has refused a channel to it ($4 is "refused").
 const socketScript = `(
 d=${2%/*}
 case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; esac

@@ -13,8 +13,8 @@ import (
 	fleetssh "fleet.example/fleet/core/ssh"
 )
 
-// The server has MaxSessions 1. Dial can therefore succeed only if the check of the socket and the
-// stream use the same session.
+// The server has MaxSessions 1. Dial can therefore succeed only if it uses a single SSH session both to check the
+// socket and to carry the stream.
 func TestBridgeNeedsOneSession(t *testing.T) {
 	o := operator(t, server(t, "MaxSessions 1"))
 	var said []string

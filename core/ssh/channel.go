@@ -52,7 +52,7 @@ var maxSocketPath = map[string]int{"Linux": 107, "Darwin": 103}
 
 // WhyRefused finds out why the server refused a channel. OpenSSH answers "connect
 // failed" in all cases, and RFC 4254 section 5.1 has no code for most of them.
-// WhyRefused therefore checks the path on the host, and whether the server still starts
+// WhyRefused therefore examines the path on the host, and tests whether the server can still start
 // programs:
 //
 //   - If nothing listens at the path, or the path is too long, that is the reason.
@@ -64,8 +64,8 @@ func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal,
 	if !errors.As(err, &refused) {
 		return "", err
 	}
-	// On Linux, the script also detects a stale socket file, because /proc/net/unix lists the path of every bound
-	// socket.
+	// On Linux, the script also detects a stale socket file: its path is missing from /proc/net/unix, which lists
+	// every bound socket.
 	r, err := c.run(ctx, Script{Args: []string{path}, Body: `
 uname -s
 if [ ! -S "$1" ]; then echo missing
@@ -86,8 +86,9 @@ fi`})
 	case refused.Reason == ssh.ResourceShortage || c.channels.Load() > 0:
 		return RefusedExhausted, nil
 	}
-	// Try to start another program. If it fails to start, the server is short of resources. A refused session
-	// proves nothing, though: the server may allow only one session, which may already be open.
+	// Try to start another shell. If the server opens the SSH session but the shell does not start, the server is
+	// short of resources. If the server refuses the session itself, that does not show a shortage, because it may
+	// allow only one session, which may already be open.
 	sh, err := c.openShell(ctx)
 	if err == nil {
 		c.putShell(sh)

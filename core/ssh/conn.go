@@ -107,7 +107,9 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 			p.Notef("%v, trying again", err)
 		}
 	})
-	if err != nil && errors.Is(ctx.Err(), context.Canceled) { // canceling the wait for a key would look like a refused login
+	// Return the context's error, because a dial that is canceled while it waits for a key would otherwise look like
+	// a refused login.
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return nil, ctx.Err()
 	}
 	return c, err
@@ -182,8 +184,8 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		if keyErr != nil {
 			return nil, keyErr
 		}
-		// A lost jump host or a canceled context also looks like a hang-up, so rule those out before blaming
-		// the server.
+		// Losing a jump host or canceling the context also looks as if the server had hung up, so rule out both
+		// before blaming the server.
 		if hungUp := identified.HungUp(err); hungUp != nil && c.Lost() == nil && ctx.Err() == nil {
 			err = fault.New(fault.Unreachable, "hung_up", "the SSH server of %s is not accepting logins: %w", c.Config, hungUp).WithHint("%s", sshlogin.HungUpHint)
 		}
@@ -223,8 +225,8 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		r.conn, r.chans, r.reqs, r.err = ssh.NewClientConn(raw, net.JoinHostPort(c.Config.HostName, strconv.Itoa(c.Config.Port)), conf)
 		done <- r
 	}()
-	// As in ssh, ConnectTimeout covers the time until the key exchange. The login has a longer limit, because
-	// the person may have to touch a hardware key.
+	// As in ssh, ConnectTimeout applies only up to the key exchange. The login that follows has a longer limit,
+	// because the person may have to touch a hardware key.
 	limit := dialTimeout
 	if c.Config.ProxyCommand != "" { // the command may be interactive, for example with a browser login
 		limit = handshakeTimeout

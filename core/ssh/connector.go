@@ -57,9 +57,10 @@ func (c *Confirmation) confirms(seen hostkey.SeenKey) string {
 	return CommandLine(c.Command) + " " + seen.Flag()
 }
 
-// Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's
-// key must be pinned, or confirmed with the options in c (R2). If c is nil, fleet refuses a key
-// that is not pinned. If the target's key is new, the caller must confirm it with Decide.
+// Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's key must be
+// pinned, or confirmed with the options in c (R2). If c is nil, every jump host's key must already be pinned. The
+// target is different: Connect succeeds even if its key is new, and the caller must then confirm that key with
+// Decide.
 func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Flags, c *Confirmation) (*Conn, error) {
 	chain, err := k.Resolver.Chain(ctx, host, flags)
 	if err != nil {

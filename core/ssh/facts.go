@@ -130,8 +130,8 @@ const (
 	AskGit  Ask = "git"  // asks for the version of git
 )
 
-// AskRootDir makes Conn.Facts examine the absolute path dir instead of the account's data directory. Because
-// root will write there, Facts.ReadOnly then reflects only the mount options, not the permissions.
+// AskRootDir makes Conn.Facts examine the absolute path dir instead of the account's data directory. The root account
+// will write to dir, so Facts.ReadOnly then reflects only the mount options, not the permissions.
 func AskRootDir(dir string) Ask { return Ask(dir) }
 
 // Facts collects the facts about the host. It only reads, so it can be called before the host key
@@ -253,8 +253,8 @@ func parseID(s string) (uid int, name string) {
 	return n, name
 }
 
-// available returns the free KiB or inodes from a line of `df -P`. The device name can contain spaces, so it
-// takes the column before the percentage instead of counting columns.
+// available returns the free KiB or inodes from a line of `df -P`. It takes the column before the percentage instead
+// of counting columns, because the device name can contain spaces.
 func available(line string) int64 {
 	w := strings.Fields(line)
 	for i := 3; i < len(w); i++ {

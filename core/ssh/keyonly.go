@@ -12,8 +12,8 @@ type keySeen struct{ peer *Peer }
 
 func (keySeen) Error() string { return "the connection was opened only to read the host key" }
 
-// HostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host
-// key. fleet logs in only to jump hosts. The caller can pin the key with Decide and Peer.Confirm.
+// HostKey connects like Connect, but hangs up as soon as the target has signed the key exchange with its host key. It
+// logs in to the jump hosts, but not to the target. The caller can pin the key with Decide and Peer.Confirm.
 func (k *Connector) HostKey(ctx context.Context, host string, flags sshconfig.Flags, c Confirmation) (*Peer, error) {
 	c.keyOnly = true
 	_, err := k.Connect(ctx, host, flags, &c)

@@ -24,7 +24,7 @@ type keySearch struct {
 	mu        sync.Mutex
 	servers   map[hostkey.Place]searched
 	again     bool           // fleet rejected the last connection, but another attempt may succeed
-	searching *hostkey.Place // the server being searched for a matching key; nil if there is none
+	searching *hostkey.Place // the server whose keys have not matched so far; nil if there is none
 }
 
 type searched struct {

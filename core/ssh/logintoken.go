@@ -32,7 +32,8 @@ exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 // agentd is too old to have it.
 func (r *Result) LoginErr() error {
 	switch {
-	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."): // a Go runtime crash exits with 2, like a usage error
+	// A crash of the Go runtime has the same exit code as a usage error (2), so check standard error too.
+	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."):
 		return errors.New("agentd login has crashed, probably because the login's limits on memory or processes are too low")
 	case r.Exit == 0, r.Exit == fault.Usage:
 		return nil

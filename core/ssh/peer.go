@@ -54,9 +54,9 @@ func newPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ign
 }
 
 // HostKeyAlgorithms returns the host key algorithms to offer. If the server has pinned keys, it returns their
-// algorithms (R2), or the certificate variants if the configuration allows only certificates. Otherwise
-// known_hosts determines the order. The result never includes an algorithm that the configuration excludes. It
-// is safe to call concurrently with CheckKey.
+// algorithms (R2), or the certificate variants if the configuration allows only certificates. If the server has no
+// pinned keys, known_hosts determines the order. The result never includes an algorithm that the configuration
+// excludes. HostKeyAlgorithms is safe to call concurrently with CheckKey.
 func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	var configured []string
 	if p.Config.HostKeyAlgorithms != nil {
@@ -115,9 +115,9 @@ func (p *Peer) noCommonAlgorithm(text string) error {
 		WithHint("%s", p.pinAgain())
 }
 
-// CheckKey checks the host key that the server presented. It returns an error if the key is
-// revoked or too short, or if another key is pinned or expected. If no key is pinned, it
-// returns nil, and the caller decides whether to accept the key.
+// CheckKey checks the host key that the server presented. It returns an error if the key is revoked or too short, or
+// if it contradicts a pin or a --fingerprint value. It is not an error if no key is pinned. The caller then decides
+// whether to accept the key.
 func (p *Peer) CheckKey(key ssh.PublicKey) error {
 	p.Key = key
 	if err := checkHostKeySize(p.Config, key); err != nil {
@@ -202,12 +202,12 @@ func namesOf(c *sshconfig.Config) []string {
 	return names
 }
 
-// viaCommand is the placeholder that a pin records instead of the text of a ProxyCommand. This way, editing the
-// command does not invalidate the pin, and fleet still detects a changed host key.
+// viaCommand stands for any ProxyCommand in the jump chain of a pin. The command's text is not recorded, so the pin
+// still applies after the command is edited, and fleet still detects a changed host key.
 const viaCommand = "ProxyCommand"
 
-// PlacesOf returns the Place under which each host in a chain is pinned. The nearest jump host comes first,
-// and the target last.
+// PlacesOf returns the Place under which each host in a chain is pinned. The hosts are in the order in which fleet
+// connects to them, so the target comes last.
 func PlacesOf(c *sshconfig.Chain) []hostkey.Place {
 	var places []hostkey.Place
 	var before []string

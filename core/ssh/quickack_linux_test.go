@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// The server sends its second small write only after the first one is acknowledged, as sshd does.
-// Linux delays an acknowledgement by at least 40 ms. It does not delay the first acknowledgements
-// of a connection, so the test measures many and checks the median.
+// The server sends its second small write only after the first one is acknowledged, as sshd does. A delayed
+// acknowledgement takes at least 40 ms on Linux. The first round trips of a connection are fast even without
+// quickAck, so the test times many round trips and checks the median.
 func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

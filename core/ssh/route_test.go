@@ -225,8 +225,8 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 	}
 }
 
-// TestOtherKeyTypeOnJumpHostIsAccepted connects to a server with two host keys, once for each
-// key. Only that key is pinned, so fleet must ask the server for a key of its type.
+// TestOtherKeyTypeOnJumpHostIsAccepted connects twice to a server that has two host keys. Each time, only one of the
+// keys is pinned, so fleet must ask the server for a key of that type.
 func TestOtherKeyTypeOnJumpHostIsAccepted(t *testing.T) { // R2
 	file := filepath.Join(t.TempDir(), "ecdsa")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", file).CombinedOutput(); err != nil {
@@ -400,8 +400,8 @@ func read(c net.Conn, b []byte) bool {
 	return err == nil
 }
 
-// The error has the exit status and the last output of the proxy command, no matter
-// when it ended and whether a read or a write failed.
+// The error includes the exit status and the last output of the proxy command. It does not matter when the command
+// exits, or whether a read or a write fails as a result.
 func TestProxyCommandEndIsReported(t *testing.T) {
 	target := sshServer(t, "")
 	for what, command := range map[string]string{

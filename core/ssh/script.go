@@ -277,9 +277,8 @@ func CommandLine(words []string) string {
 	return strings.Join(out, " ")
 }
 
-// ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2). The caller
-// may run only fleet's own probes and commands that a plugin declared in advance. However, a script that has
-// input is refused until the key is confirmed.
+// ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2), unless the script
+// has input. The caller must use it only for fleet's own probes and for commands that a plugin declared in advance.
 func (c *Conn) ReadOnly(ctx context.Context, s Script) (*Result, error) {
 	if s.Stdin != nil || len(s.Input) > 0 {
 		return c.Run(ctx, s)

@@ -18,7 +18,7 @@ import (
 //
 // An SSH server limits the unacknowledged bytes per channel (2 MiB in OpenSSH, CHAN_SES_WINDOW_DEFAULT). With
 // a round trip of 100 ms, one channel therefore carries at most 20 MB/s, so a large file is split over
-// several channels. Filling the window is not always faster, because sshd copies its whole backlog with every
+// several channels. More data in flight is not always faster, because sshd copies its whole backlog with every
 // packet. A backlog of 2 MiB makes an upload five times slower than one of 256 KiB.
 type uploadPlan struct {
 	channels int // each channel needs a process on the host
@@ -84,7 +84,9 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 				return nil
 			}
 			clients[i] = cl
-			made.Do(func() { // attributes() opens the file a second time, because an sftp.File handles only one request at a time
+			// attributes() opens the file a second time, so that it can run in parallel with send(). An sftp.File
+			// handles only one request at a time.
+			made.Do(func() {
 				g.Go(func() error { return attributes(cl, path, size) })
 			})
 			return send(gctx, cl, i)

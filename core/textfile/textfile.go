@@ -131,7 +131,7 @@ func (r *reader) skip(s string) bool {
 	return true
 }
 
-// ending keeps returning a reader's first error. A terminal reports EOF only once, and
+// ending wraps a reader and repeats its first error on every later read. A terminal reports EOF only once, and
 // bufio.Reader.Peek would otherwise swallow it.
 type ending struct {
 	in  io.Reader

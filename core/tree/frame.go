@@ -116,8 +116,8 @@ func (r *Reader) Next() (Type, []byte, error) {
 	return Type(r.head[0]), p, nil
 }
 
-// swap gives the Reader a new buffer. The payload of the last frame is in the old buffer, so it stays valid after the
-// next call of Next.
+// swap gives the Reader a new buffer. The payload that Next last returned remains in the old buffer, so the next call
+// of Next does not overwrite it.
 func (r *Reader) swap(buf []byte) { r.buf = buf }
 
 // begin appends the type of a frame and leaves room for its length.

@@ -200,7 +200,8 @@ func (r *Receiver) tidy() {
 
 func (r *Receiver) receive() error {
 	for {
-		if r.main.in.Buffered() < headerLen { // the next frame has not arrived yet, so let the writers work in the meantime
+		// The read below may block, so hand the partial batch of small files to the writer goroutines first.
+		if r.main.in.Buffered() < headerLen {
 			r.placeBatch()
 		}
 		t, p, err := r.main.Next()

@@ -24,11 +24,13 @@ type inDir struct {
 	path  string   // the path of the directory, for messages
 	mode  uint32
 	mtime int64
-	kept  bool          // the directory existed before the copy and keeps its mode and time
-	fresh bool          // this attempt created the directory, so it contains nothing but this copy
-	left  int           // number of entries that are not finished
-	up    bool          // the sender has sent all entries
-	made  atomic.Uint32 // cached result of permit(): a mode, and whether new files keep all of its bits
+	kept  bool // the directory existed before the copy and keeps its mode and time
+	fresh bool // this attempt created the directory, so it contains nothing but this copy
+	left  int  // number of entries that are not finished
+	up    bool // the sender has sent all entries
+	// made caches the result of permit(): the last mode it checked, and whether a file created with that mode keeps
+	// all of the mode's bits.
+	made atomic.Uint32
 }
 
 // parent returns the open directory with the given ID, and the name to use for a new entry in it. The top-level
@@ -118,8 +120,8 @@ func (r *Receiver) dir(p []byte) error {
 	return nil
 }
 
-// makeDir creates a directory, or opens the existing one. A new directory is writable by its owner until
-// the copy has filled it. makeDir also reports whether the directory existed before the copy.
+// makeDir creates a directory, or opens the existing one. It makes a new directory writable by its owner, so that the
+// copy can fill it; closeDir sets the final mode. makeDir also reports whether the directory existed before the copy.
 func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, kept bool, err error) {
 	err = mkdirAt(up, name, 0o700)
 	if err != nil && !errors.Is(err, unix.EEXIST) {

@@ -17,7 +17,7 @@ import (
 // times as fast on others.
 //
 // Blocks that an earlier attempt left on disk are always compared by SHA-256, because no
-// other check confirms that they are equal.
+// later check would notice if two different blocks were taken as equal.
 type Sum bool
 
 const (

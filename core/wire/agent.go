@@ -17,8 +17,8 @@ const (
 	PathUndrain = "/v1/undrain"
 	PathProbe   = "/v1/probe" // runs the probes now
 
-	PathTokens = "/v1/tokens" // POST TokenMint; on the mint socket only
-	PathReload = "/v1/reload" // reads the credential files again; on the mint socket only
+	PathTokens = "/v1/tokens" // POST TokenMint; served only on the agent's second socket, mint.sock
+	PathReload = "/v1/reload" // reads the credential files again; served only on mint.sock
 )
 
 // HeaderAfter is a response header for PathLogs. It confirms that the agent applied the "after" query
@@ -126,7 +126,7 @@ type LastCheck struct {
 	OKAt      *Time   `json:"ok_at"`           // when a check last succeeded
 }
 
-// TokenMint is the body of POST /v1/tokens on the mint socket.
+// TokenMint is the body of POST /v1/tokens, which creates an API token. The agent serves this path only on mint.sock.
 type TokenMint struct {
 	Workspace string    `json:"workspace,omitempty"`  // limits the token to a workspace
 	LifetimeS float64   `json:"lifetime_s,omitempty"` // 0 selects the agent's default

@@ -133,10 +133,10 @@ type CheckBody struct {
 	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check is sent to (the plane's main or mutual TLS address)
 	Lifecycle      Lifecycle       `json:"lifecycle"`
 	Readiness      *CheckReadiness `json:"readiness"` // before the first probe run: null, or only agentd's own blockers (R15)
-	// The "own" field is set only before the first probe run, when Readiness is incomplete. It lists the code
-	// of every blocker that agentd itself has raised since it started, such as "draining". Readiness holds
-	// those that still apply, or is null if none do. The plane updates only the blockers with these codes, and
-	// keeps its other stored blockers (R15).
+	// The "own" field is set only before the first probe run, when Readiness is incomplete. It lists the code of
+	// every blocker that agentd itself has raised since it started, such as "draining". Readiness then holds the
+	// blockers that still apply, or is null if none do. The plane updates only the blockers whose codes are in "own",
+	// and keeps its other stored blockers (R15).
 	Own  []string         `json:"own,omitempty"`
 	Echo Requests         `json:"echo,omitzero"`  // acknowledges the plane's requests that the machine has completed
 	Have map[string]int64 `json:"have,omitempty"` // the material versions in use on the machine, by kind

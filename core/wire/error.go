@@ -30,8 +30,8 @@ type ErrorDetail struct {
 	Hint    string   `json:"hint,omitempty"`    // what a person can do about it
 	Machine string   `json:"machine,omitempty"` // the ID of the credential's machine; set only for CodeRevoked and CodeBehind
 	Deleted *Deleted `json:"deleted,omitempty"` // set only for CodeDeleted
-	// The "want" field names the version to fetch instead when a machine requests a material version that is
-	// unavailable. It is set only for CodeNotFound.
+	// The "want" field is set only for CodeNotFound, when a machine requests a version of a material that is
+	// unavailable. It names the version to fetch instead.
 	Want map[string]int64 `json:"want,omitempty"`
 }
 

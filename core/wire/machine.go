@@ -127,8 +127,8 @@ type Machines struct {
 	// GateRefused is set while the plane refuses requests because of a wrong gate token. Machines
 	// that send a wrong gate token look absent.
 	GateRefused *GateRefused `json:"gate_refused,omitempty"`
-	// The "more" field is the number of machines omitted from a MachineFilter.Match search, which returns at
-	// most 100.
+	// The "more" field is the number of machines that match MachineFilter.Match but are not listed, because a search
+	// returns at most 100.
 	More int `json:"more,omitempty"`
 	// Similar suggests names if no machine matches MachineFilter.Match; see SimilarNames.
 	Similar []string `json:"similar,omitempty"`

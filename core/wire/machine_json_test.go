@@ -13,7 +13,8 @@ func FuzzMachineJSON(f *testing.F) {
 		f.Fatal("cannot read the golden machine:", err)
 	}
 	f.Add(everyField)
-	// Leave out each field in turn, so that it has its zero value. This reveals two fields that are mixed up.
+	// Leave out each field in turn, so that it has its zero value. This reveals if AppendJSON writes one field's
+	// value under another field's name.
 	for line := range bytes.Lines(everyField) {
 		f.Add(bytes.Replace(everyField, line, nil, 1))
 	}

@@ -17,10 +17,9 @@ const (
 // in base64.
 const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
 
-// OrderSubmission submits an order to the plane. Only the "sealed" field is encrypted. "content", "replaces"
-// and "lane" are keyed digests. Their key is the machine's Identity.OrderAudience, which the plane does not
-// know. These digests reveal only which orders are equal, which replace each other, and which must run in
-// sequence.
+// OrderSubmission submits an order to the plane. Only the "sealed" field is encrypted. The fields "content",
+// "replaces" and "lane" are keyed digests. The key is the machine's Identity.OrderAudience, which the plane does not
+// know. These digests reveal only which orders are equal, which replace each other, and which must run in sequence.
 type OrderSubmission struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
@@ -76,7 +75,9 @@ const (
 	OrderPersonLocked   = "person_locked"
 	OrderOwnerChanged   = "owner_changed"   // the machine was transferred to a new owner without TransferRequest.KeepOrders
 	OrderMachineDeleted = "machine_deleted" // the machine was deleted
-	OrderPlaneRestored  = "plane_restored"  // the plane was restored from a backup; the order may have run or been cancelled after the backup was made
+	// OrderPlaneRestored means that the plane was restored from a backup. It cannot know whether the order ran or was
+	// cancelled after the backup was made.
+	OrderPlaneRestored = "plane_restored"
 )
 
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
@@ -129,8 +130,10 @@ type OrderRecord struct {
 	Alone       bool   `json:"alone,omitempty"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
-	Argv    []Exact `json:"argv,omitempty"`
-	ArgvCut bool    `json:"argv_cut,omitempty"` // Argv comes from the machine, which keeps only the start of a long command
+	Argv []Exact `json:"argv,omitempty"`
+	// ArgvCut is true if Argv is truncated. Argv then comes from the machine, which keeps only the start of a long
+	// command.
+	ArgvCut bool `json:"argv_cut,omitempty"`
 }
 
 // Orders answers GET /v1/orders.
@@ -154,11 +157,11 @@ type OrderFilter struct {
 // OrderClaim is a machine's request for the next order to run.
 type OrderClaim struct {
 	// The "have" field lists the orders that the machine has claimed. An order stays in the list until the plane
-	// acknowledges its final state. If a claimed order is not listed, the plane assumes that the OrderOffer was lost
-	// and sends the order again, even if it has expired. If the order is no longer allowed to run, for example
-	// because its submitter was locked, the plane cancels it instead. A request that arrives late has an outdated
-	// list, so the plane can mark an order as cancelled although it is running. The machine's next report corrects
-	// that.
+	// acknowledges its final state. If the plane has handed out an order that is not listed, it assumes that the
+	// OrderOffer was lost and sends the order again, even if it has expired. If the order is no longer allowed to
+	// run, for example because its submitter was locked, the plane cancels it instead. A delayed OrderClaim has an
+	// outdated list, so the plane might mark an order as cancelled although it is running. The machine's next report
+	// corrects that.
 	Have []string `json:"have,omitempty"`
 	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
 	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)

@@ -33,8 +33,8 @@ func DiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// RefuseFile converts a file system error to a Refusal whose message names the path "at". If err already wraps
-// a Refusal, that one is returned.
+// RefuseFile converts a file system error to a Refusal. The message names the file by the path in the "at" argument.
+// If err already wraps a Refusal, that one is returned.
 func RefuseFile(err error, at string) *Refusal {
 	if e := new(Refusal); errors.As(err, &e) {
 		return e

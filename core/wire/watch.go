@@ -41,7 +41,7 @@ const (
 	OverflowKernel  = "kernel"  // the kernel's queue was full
 	OverflowReader  = "reader"  // the client read too slowly
 	OverflowResume  = "resume"  // the client reconnected, but the agent no longer has the events that it missed
-	OverflowChanged = "changed" // a file system was unmounted, or directories were exchanged
+	OverflowChanged = "changed" // a file system was unmounted, or a directory was replaced or swapped with another
 
 	// Reasons for WatchUnwatched.
 	UnwatchedForbidden = "forbidden" // the account is not allowed to read the directory

@@ -18,7 +18,7 @@ type Replica struct {
 	ReportedAt wire.Time `json:"reported_at"`
 	// Accepts maps each kind of material, such as "gate", to the versions that the replica accepts.
 	Accepts map[string][]int64 `json:"accepts"`
-	// Waiting says what the replica waits for.
+	// Waiting describes each thing that the replica is waiting for, such as the database or its audit sink.
 	Waiting []string `json:"waiting"`
 	// Settings holds the `planed serve` flags that should be the same on all replicas.
 	Settings map[string]string `json:"settings"`

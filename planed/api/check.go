@@ -145,8 +145,8 @@ func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
 	return b
 }
 
-// commonAnswer returns the JSON prefix shared by all check responses. It ends just before the value of the
-// "mark" field.
+// commonAnswer returns the JSON fragment that is the same in all check responses. It starts with "interval_s" and
+// ends just before the value of the "mark" field.
 func commonAnswer(p machine.Policy, interval time.Duration) []byte {
 	b := []byte(`,"interval_s":`)
 	b = appendSeconds(b, interval)

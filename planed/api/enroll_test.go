@@ -106,9 +106,9 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 	}
 }
 
-// Each invalid code is looked up and counted in one transaction. If one kind of invalid code skipped the write, it
-// would be about a hundred times faster. The test compares medians, which vary much less than that even on a busy
-// host.
+// The plane looks up an invalid code and counts the wrong guess in one transaction. If it skipped that write for one
+// kind of invalid code, it would answer about a hundred times faster. The test compares median times, which vary by a
+// much smaller factor even on a busy host.
 func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	dead := w.deadCodes()

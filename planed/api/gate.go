@@ -50,7 +50,9 @@ func (a *API) usedBy(c *call, id string, s identity.Standing) {
 	if !c.gate.Retiring && !c.old || s == identity.Unknown || s == identity.Revoked {
 		return
 	}
-	c.told = true // only the gate token is recorded here; use of a retiring URL is recorded when a check reports that URL
+	// Do not record a use of the retiring URL here. That is recorded when one of the machine's checks reports the
+	// URL.
+	c.told = true
 	if c.gate.Retiring {
 		a.Store.MachineUsed(wire.MaterialGate, id, a.Now())
 	}
@@ -128,10 +130,10 @@ func (a *API) handedOut(kind string) wire.Material {
 	return m
 }
 
-// Present is a self-test that reports whether the plane refuses a gate token or host name. It sends a check
-// without the Fleet-Check header to the public listener's handler. Status 401 means that the token or host name
-// was refused. Status 400, caused by the missing header, means that both were accepted. "value" is the gate
-// token, or empty if the plane has none. Leave "host" empty to test only the token.
+// Present is a self-test that reports whether the plane refuses a gate token or host name. "value" is the gate token,
+// or empty if the plane has none. Leave "host" empty to test only the token. Present sends the public listener's
+// handler a check that is malformed on purpose: it lacks the Fleet-Check header. Status 400 therefore means that the
+// token and the host name were accepted, and status 401 that one of them was refused.
 func Present(ctx context.Context, handler http.Handler, value, host string) (refused bool, err error) {
 	r, err := http.NewRequestWithContext(context.WithValue(ctx, proof{}, true), http.MethodPost, wire.PathCheck, bytes.NewReader(nil))
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// pinged is a store whose database can be gone.
+// pinged is a store that counts pings and can simulate an unreachable database.
 type pinged struct {
 	store.Store
 	err   error

@@ -17,7 +17,9 @@ func (a *API) laneOf(rt *Route, c *call) lane {
 	switch rt.Who {
 	case Machine:
 		return machineLane
-	case Sleeper: // these routes need no gate token, but callers without one must not fill machineLane
+	// These routes need no gate token. However, a caller with neither a valid gate token nor a client certificate
+	// goes to publicLane, so that such callers cannot fill machineLane.
+	case Sleeper:
 		if a.Gate != nil && verified(c.r.TLS) == nil {
 			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
 				return publicLane

@@ -37,8 +37,8 @@ func (r *rotator) rotate() (status int, after string) {
 	return rec.Code, rec.Header().Get("Retry-After")
 }
 
-// A machine that rotates in a loop for an hour must not fill the audit log. It stays
-// present, and nobody else is limited.
+// A machine that rotates its credential in a loop for an hour must not fill the audit log. The machine must still
+// count as present, and the rate limit must not affect other callers.
 func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	r := &rotator{world: w, id: w.id, secret: w.key, generation: 1}
@@ -89,7 +89,8 @@ func TestStrangersCannotUseUpTheCreditOfAMachine(t *testing.T) {
 	}
 }
 
-// A check with the same body as the previous one changes no row, so it uses no credit.
+// A check with the same body as the previous one changes no row, so it does not count toward the machine's rate
+// limit.
 func TestPlainChecksAreNotLimited(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for i := range 500 {

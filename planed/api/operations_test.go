@@ -5,7 +5,7 @@ import "fleet.example/fleet/core/wire"
 // operation holds the facts about a route that the OpenAPI document needs and that Routes lacks.
 type operation struct {
 	id, summary     string
-	request, answer any      // a value of the JSON body's type, a media, or nil for no body
+	request, answer any      // a value of the JSON body's type, a value of type media, or nil for no body
 	parameters      []string // keys of the map `parameters`
 }
 

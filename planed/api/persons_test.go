@@ -114,8 +114,8 @@ func (w *world) giveKey(person string, k ssh.Signer) {
 	must(w.t, err)
 }
 
-// Only a touch of the owner's own security key, for this admission, admits the
-// machine. The test tries other signatures and keys, which must all be refused.
+// To admit a machine, the owner must touch their own security key and sign this particular admission. The test tries
+// other signatures and keys, which must all be refused.
 func TestAdmitRequiresTouch(t *testing.T) { // R8
 	for _, kind := range []string{"ed25519", "ecdsa"} {
 		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})

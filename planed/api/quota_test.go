@@ -113,8 +113,8 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 	if session, code := logIn(other); code != http.StatusOK || rename(session) != http.StatusOK {
 		t.Errorf("the person cannot use another key: %d", code)
 	}
-	// After the credit of the second key is used up too, the person has no credit left. A new key
-	// brings none.
+	// Using up the second key's credit also exhausts the person's overall credit. Adding a new key does not restore
+	// it.
 	spend(t, &w.api.quota, ssh.FingerprintSHA256(other.PublicKey()), "member")
 	added := newSoftKey(t)
 	w.giveKey("member", added)

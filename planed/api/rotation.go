@@ -97,7 +97,9 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		return nil, err
 	}
 	skipped := int64(0)
-	if signing != nil { // skip the versions that machines report, capped so that a later report cannot invalidate the statement
+	// Skip the versions that machines have already reported. Never skip the statement's own version, so that a report
+	// that arrived after the signing cannot invalidate the statement.
+	if signing != nil {
 		high, err := a.reported(c.ctx(), kind)
 		if err != nil {
 			return nil, err

@@ -96,7 +96,8 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		return nil, bad("%s", err)
 	}
 	if req.Action == wire.RotationStart {
-		// Call a.fits only for a new rotation. If one is already running, this request sets no new value.
+		// Validate the statement's value only for a new rotation. If one is already running, this request sets no new
+		// value.
 		s, err := a.Store.RotationState(c.ctx(), kind)
 		if err != nil {
 			return nil, err

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// The sink removes the part of a line that a full disk accepted. Once there is
-// space again, it writes everything.
+// If the disk fills up in the middle of a line, the sink removes the partial line. Once there is space again, it
+// writes all entries.
 func TestSinkWritesNoPartialLineOnFullDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("mounting a small file system needs root")

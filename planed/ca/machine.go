@@ -193,8 +193,9 @@ func (s *Server) Bundle() ([]byte, error) {
 		doc.Sequence = max(doc.Sequence, c.NotBefore.Unix())
 	}
 	// The sequence number depends only on the roots, so that all replicas agree on it. Its upper bits hold the latest
-	// NotBefore, which grows when a new root is added. Its lowest three bits hold 7 minus the number of roots, which
-	// grows when the old root is removed. If the new root is removed instead, the number returns to its earlier value.
+	// NotBefore, so they increase when a new root is added. Its lowest three bits hold 7 minus the number of roots,
+	// so they increase when the old root is removed. If the new root is removed instead, the sequence number returns
+	// to its earlier value.
 	doc.Sequence = doc.Sequence*8 + max(0, 7-int64(len(doc.Keys)))
 	return json.Marshal(doc)
 }

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Two machines with one identity are detected within three checks of each, and the
-// suspicion survives a restart of the plane. A rotation gives the identity to one
-// of them, and the other one is refused.
+// If two machines share one identity, the plane suspects a clone after at most three checks from each, and the
+// suspicion survives a restart of the plane. After a credential rotation, only one of the machines keeps the
+// identity, and the other is refused.
 func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	p := newPlane(t)
 	key := newKey(t)

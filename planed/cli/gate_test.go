@@ -26,8 +26,8 @@ func valueOf(t *testing.T, file string) wire.CredentialGate {
 	return g
 }
 
-// knock sends a check with only a gate token. Status 400 means that the gate
-// accepted it.
+// knock sends a check that has a gate token but no other headers, and returns the HTTP status. The check is
+// malformed, so 400 means that the gate accepted the token. 401 means that the gate refused it.
 func (p *plane) knock(token string) int {
 	p.t.Helper()
 	req, err := http.NewRequestWithContext(p.t.Context(), http.MethodPost, p.url+wire.PathCheck, strings.NewReader("{}"))
@@ -138,7 +138,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 	if got := p.knock(first.Value); got != 401 {
 		t.Errorf("the previous token gets %d", got)
 	}
-	// An old deployment restores the first token.
+	// Simulate an outdated deployment that writes the first token back to the file.
 	if err := os.WriteFile(file, []byte(first.Line()), 0o600); err != nil {
 		t.Fatal(err)
 	}

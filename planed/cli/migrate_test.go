@@ -68,7 +68,9 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		b.mustCheck(running)
 	}
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
-	t.Setenv("PGDATABASE", db.Name) // the running plane lacks this variable, so it cannot use a DSN without a database name
+	// Only planed migrate gets this variable. A DSN without a database name therefore works for planed migrate, but
+	// not for the plane, which is already running.
+	t.Setenv("PGDATABASE", db.Name)
 	wantExit(t, fault.Refused, "running planed cannot use", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 

@@ -24,8 +24,8 @@ import (
 // aKey is a public key that belongs to nobody.
 const aKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl"
 
-// killRounds is how often the plane is killed. The environment variable
-// FLEET_KILL_ROUNDS changes the number.
+// killRounds returns how many times the test kills the plane. The environment variable FLEET_KILL_ROUNDS changes the
+// number.
 func killRounds(t *testing.T) int {
 	n := 25
 	if v := os.Getenv("FLEET_KILL_ROUNDS"); v != "" {
@@ -48,8 +48,8 @@ type killed struct {
 	answered      int64 // the highest generation that the plane confirmed
 }
 
-// try presents the next secret and then the current one, like an agent, and returns
-// the status.
+// try sends a check with the next secret, and falls back to the current one if that is refused, as an agent does. It
+// returns the HTTP status.
 func (k *killed) try() (int, error) {
 	for _, s := range []secret.Text{k.next, k.current} {
 		if s.Empty() {

@@ -194,7 +194,7 @@ func runServe(ctx context.Context, o *server.Options) error {
 
 	if unlock, err := datadir.Lock(o.Dir); err == nil {
 		defer unlock()
-	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // with a bbolt store, ignore the error: bbolt locks its own file
+	} else if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile != "" { // only PostgreSQL needs this lock; bbolt locks its own file
 		return err
 	}
 	if o.DSNFile != "" {

@@ -83,7 +83,7 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 }
 
 // If audit entries are removed or replaced in the store, but the audit sink still has them, the plane refuses to
-// start. planed check does not need the sink to find a missing entry.
+// start. If an entry is missing from the middle of the log, `planed check` detects that even without the sink.
 func TestShortenedAuditLogIsDetected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--audit-sink", file)

@@ -254,8 +254,8 @@ func (p *plane) at(url string, c *planeclient.Client) *planeclient.Client {
 	return there
 }
 
-// material fetches a version of signed material. If it is not available, it returns
-// the current version number.
+// material fetches the given version of signed material. If that version is not available, it returns nil and the
+// current version number.
 func (b *box) material(url, kind string, version int64) (*wire.Material, int64) {
 	b.p.t.Helper()
 	req, err := http.NewRequestWithContext(b.p.t.Context(), "GET", url+wire.PathMaterial+"/"+kind+"/"+string(rune('0'+version)), nil)

@@ -26,8 +26,8 @@ func createStore(dir string) (store.Store, error) {
 	return openStore(filepath.Join(dir, FileStore), bolt.Options{Create: true, Offline: true})
 }
 
-// OpenStore opens the plane's store in dir. Set `offline` for maintenance while the plane is stopped. An
-// offline store does not update the plane's last-alive time, and does not load machines into memory
+// OpenStore opens the plane's store in dir. Set `offline` for maintenance while the plane is stopped. An offline
+// store does not update the record of when the plane was last running, and does not load machines into memory
 // (bolt.Options.Unloaded).
 func OpenStore(dir string, offline bool) (store.Store, error) {
 	if dsnFile, err := DSNFile(dir); err != nil {

@@ -32,8 +32,8 @@ func (f *flooded) add(from Network) *Waiting {
 
 func (f *flooded) has(w *Waiting) bool { return w != nil && f.Poll(w.Poll) == w && f.Code(w.Code) == w }
 
-// Attackers fill the table from several networks. A request must stay in the table if it comes from another network,
-// if its machine polls, or if a person has looked it up.
+// Attackers fill the table from several networks. A request must stay in the table if it comes from a network without
+// attackers, if its machine keeps polling, or if a person has viewed it.
 func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 	for _, networks := range []int{1, 2, 7, 100} {
 		f := flooded{now: start}

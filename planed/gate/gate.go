@@ -114,7 +114,7 @@ type accepted struct {
 	versions [2]int64
 	retiring int64
 	target   int64
-	value    *token // the token with the target version; nil if no file contains it
+	value    *token // the token that machines should hold now; nil if no file contains it
 }
 
 // Gate checks the gate tokens that callers present to one running plane.

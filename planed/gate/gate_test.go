@@ -134,7 +134,7 @@ func loaded(t *testing.T) (*Gate, string, string) {
 	return g, p, s
 }
 
-// rolling returns a rotation from version 1 to version 2 in the step roll.
+// rolling returns the state of a rotation from version 1 to version 2 that has reached the "roll" step.
 func rolling(t *testing.T) rotation.State {
 	t.Helper()
 	now := time.Now()
@@ -181,8 +181,8 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 	judge(newValue, 2, false)
 }
 
-// An old deployment restores a gate file that has a known version number, but not the token that the plane knows
-// under that number.
+// An outdated deployment writes a gate file with a known version number, but with a different token than the plane
+// has recorded for that version. The gate must refuse this token.
 func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 	g, p, _ := loaded(t)
 	s := rolling(t)

@@ -104,9 +104,9 @@ func (g Shared) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	}
 	use, held := found, g.files()
 	retired := found.secondary != nil && found.secondary.version <= s.High && !kept(s, found.secondary)
-	// If this replica failed to update its token files (held.untidy), they can differ from the tokens in memory even
-	// though nobody edited them. In that case, treat them as edited only if they contain nothing but the newest
-	// token.
+	// Decide whether a person edited the token files. Normally, any difference from the tokens in memory means an
+	// edit. If this replica could not update its files (held.untidy), a difference is expected, so the files count as
+	// edited only if they contain just the newest token.
 	newest := found.secondary == nil && found.primary.version == max(s.Version, s.Second)
 	edited := held.primary != nil && !found.same(held) && (!held.untidy || newest)
 	switch current, ok := arrange(s, pool); {
@@ -154,7 +154,7 @@ func (g Shared) Follow(ctx context.Context, s rotation.State) error {
 		return nil
 	}
 	if found, err := g.Read(); err == nil && found.ahead(s) {
-		f.untidy = true // keep the files: an operator has put a new token there but not yet sent SIGHUP
+		f.untidy = true // do not overwrite the files: an operator has added a new token but not yet sent SIGHUP
 	} else if err := g.write(f); err != nil {
 		g.Log.Error("cannot write the gate token", "error", explainReadOnly(err).Error())
 		f.untidy = true

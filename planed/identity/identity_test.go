@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// machine simulates agentd (R20, R21). It has the secrets on the machine's disk,
-// and order returns them in the order in which agentd tries them.
+// machine simulates agentd (R20, R21). Its fields are the secrets on the machine's disk. The method order() lists
+// them in the order in which agentd tries them.
 type machine struct {
 	previous, current, next secret.Text // next is on the disk, but the machine has not yet seen the row accept it
 }
@@ -113,8 +113,8 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 				}
 			},
 			"staged file lost": func(t *rapid.T) {
-				// Lose the staged secret only if the machine has never presented it, because a delayed request with
-				// that secret could still arrive.
+				// Simulate the loss of the staged secret only if no delayed request is authenticated with it. Such a
+				// request could still arrive and make the lost secret the current one.
 				d, presented := m.next.Digest(), false
 				for _, l := range late {
 					presented = presented || l.by == d

@@ -75,11 +75,10 @@ func (r *Row) There() bool {
 // reverted or cloned disk from reviving an old key.
 var ErrSuperseded = errors.New("this key was replaced by a newer one")
 
-// Certify judges a request for a certificate. All parameters are digests: "bearer" identifies the
-// presented secret, "held" the key that authenticated the connection (zero without a client
-// certificate), and "key" the key to certify. The caller must have checked that the machine holds the
-// key to certify. If the request is accepted, Certify records the use of the secret, like Use, and
-// stores the key if it is new. If the request is refused, nothing changes.
+// Certify judges a request for a certificate. All parameters are digests: "bearer" is the presented secret, "held" is
+// the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
+// caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
+// use of the secret, like Use, and stores the key if it is new. If the request is refused, nothing changes.
 func (r *Row) Certify(bearer, held, key secret.Digest) (s Standing, changed bool, err error) {
 	s = r.judge(bearer)
 	if s != Current && s != Next {

@@ -35,9 +35,10 @@ type Check struct {
 	// plane will soon refuse this version.
 	Gate     int64
 	Retiring bool
-	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots, and 0
-	// otherwise. A check that reports another version counts as a use of the old version. Spared is set only during
-	// a rollback: a machine with a version below Spared needs no update, so its checks do not count.
+	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
+	// other times. If a check reports a different version, that counts as a use of the old version. Spared is set
+	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
+	// no update, so its checks do not count as uses.
 	Wanted, Spared Held
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.

@@ -29,7 +29,7 @@ type Lines struct {
 // single machine can cause two switches, if a check that was sent before a restart arrives after the restart.
 const turnsOfTwo = 3
 
-// line describes the latest check of one agentd run. The zero value means that no check has arrived.
+// line identifies a chain of checks (see Lines) by its latest check. The zero value means that no check has arrived.
 type line struct{ run, mark, echo uint64 }
 
 func (l line) goesOn(run, echo uint64) bool {

@@ -17,9 +17,9 @@ type Pace struct {
 	Spared Cutoff
 }
 
-// Cutoff describes an adjustment of presence that was made at the time At. Whether it applies to a machine depends on
-// whether the machine's last check was before the time Check (see Pace.Lapsed and Pace.Spared). The zero value has no
-// effect.
+// Cutoff holds the two times that define Pace.Lapsed or Pace.Spared. At is when the adjustment of presence was made.
+// Check is compared with a machine's last check, to decide whether the adjustment applies to that machine. The zero
+// value has no effect.
 type Cutoff struct {
 	Check time.Time `json:"check"`
 	At    time.Time `json:"at"`

@@ -52,8 +52,8 @@ type Epoch struct {
 // deviations are routine clock corrections, for example by NTP.
 const stepped = 10 * time.Second
 
-// After returns a new epoch if the clock jumped or the host slept between the two times, and e otherwise. Both
-// times need a monotonic reading, except in tests.
+// After returns a new epoch if the clock jumped or the host was suspended between the times "seen" and "now".
+// Otherwise, it returns e. Both times need a monotonic clock reading, except in tests.
 func (e Epoch) After(seen, now time.Time) Epoch {
 	return e.afterParts(seen.Round(0), now.Round(0).Sub(seen.Round(0)), now.Sub(seen))
 }

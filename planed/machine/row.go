@@ -5,7 +5,7 @@
 //
 // Three facts stay separate. Presence is computed from the age of the last check on every read. Lifecycle
 // depends on what the machine last said and whether it kept checking. Readiness depends on the blockers that it
-// last reported. Nothing about the future is stored (R12).
+// last reported. No prediction is stored, such as the time of the next check (R12).
 //
 // The package must not know about HTTP, stores, secrets or addresses. What a machine reports about itself is
 // for display and proves nothing (R13).

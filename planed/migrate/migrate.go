@@ -198,7 +198,9 @@ func (m *move) toFile(ctx context.Context) error {
 	case used == "":
 		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("name the data directory of a replica")
 	}
-	if same, err := m.sameDSN(used); !same { // an outdated copy of the database could bring deleted machines back
+	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
+	// which could bring deleted machines back.
+	if same, err := m.sameDSN(used); !same {
 		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {

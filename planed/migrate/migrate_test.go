@@ -226,8 +226,8 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	db := newDatabase(t, &o)
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
-	// A restore clears the data directory's DSN file setting in its last step. Setting it again before the second run
-	// simulates a restore that was killed before that step.
+	// The last step of a restore clears the data directory's DSN file setting. The loop sets it again before the
+	// second restore, to simulate that the first one was killed before that step.
 	for range 2 {
 		must(t, datadir.SetDSNFile(o.Dir, o.DSNFile))
 		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})

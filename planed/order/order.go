@@ -54,7 +54,7 @@ type Order struct {
 	Machine   string `json:"machine"`
 	ID        string `json:"id"`
 	Submitter string `json:"submitter"` // a person's name
-	Owner     string `json:"owner"`     // the machine's owner at submission; updated if a transfer keeps the order
+	Owner     string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
 	Content   string `json:"content"`   // Content, Replaces and Lane are digests: see wire.OrderSubmission
 	Replaces  string `json:"replaces,omitempty"`
 	Lane      string `json:"lane,omitempty"`
@@ -222,9 +222,9 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, actor, "order.end", code)}
 }
 
-// Cancel cancels the order at a person's request. It returns ErrStarted for a claimed order, because the
-// machine could start it at any time. The exception is a claimed order whose lease has run out ("silent"),
-// since it may never have reached the machine.
+// Cancel cancels the order at a person's request. It returns ErrStarted for a running order, and also for a claimed
+// one, because the machine could start it at any time. However, a claimed order can be cancelled if "silent" is true
+// (see Order.Silent), because it may never have reached the machine.
 func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:

@@ -99,9 +99,9 @@ func (p *Pacer) Step(ctx context.Context) {
 	defer cancel()
 	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
 	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
-	// While the database is unreachable, the store reports an ongoing outage (an epoch that opens now), which keeps
-	// this replica from marking machines absent. Skip this step, so that the outage is not saved in the shared
-	// record: other replicas may have kept serving.
+	// While the database is unreachable, the store reports an ongoing outage: its epoch always opens at the current
+	// time. That keeps this replica from marking machines absent. Return early, so that the outage is not saved in
+	// the shared record, because other replicas may have kept serving.
 	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
 		return
 	}

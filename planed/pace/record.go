@@ -12,9 +12,9 @@ import (
 
 const (
 	maxRecord = 64 << 10 // bytes
-	// maxSpared caps how long an overloaded plane delays marking machines absent, as a multiple of the normal
-	// timeout. Without the cap, rejecting one check a minute would hide dead machines forever. A live machine
-	// attempts at least 15 checks in this period.
+	// maxSpared limits how long an overloaded plane delays marking machines absent, as a multiple of the normal
+	// timeout. Without this limit, rejecting one check a minute would hide dead machines forever. A live machine
+	// attempts at least 15 checks before the limit is reached.
 	maxSpared = 10
 )
 

@@ -32,7 +32,7 @@ const recordFiles = "files"
 // record are published in two cases:
 //
 //   - The directory had the current edition and was then changed. Reverting a file to earlier content does
-//     not qualify, because that looks the same as an old deployment.
+//     not qualify, because an outdated deployment would cause the same change.
 //   - The directory has a newer edition than the record, because the database was restored from a backup.
 //
 // In all other cases, the shared files overwrite the local ones. The edition is saved last, so an interrupted

@@ -75,8 +75,8 @@ type Census struct {
 	Counts
 	// Blockers maps each blocker code, including warnings, to the number of machines that report it.
 	Blockers map[string]int
-	// Groups has the counts for each value of the label passed to Lists.Census. Rest counts the machines that
-	// are in no group: they lack the label, or the label has more than MaxGroups values.
+	// Groups has the counts for each value of the label passed to Lists.Census. Rest counts the machines that are in
+	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
 	Groups map[string]*Counts
 	Rest   Counts
 }

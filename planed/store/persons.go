@@ -13,8 +13,8 @@ var (
 	// ErrLastOwner is the error for a change that would leave no owner who can log in. Recovering from such a
 	// change would require access to the plane's host.
 	ErrLastOwner = errors.New("the plane would have no owner who can log in")
-	// ErrOwnsMachines is the error for removing a person who owns machines. The
-	// machines would belong to the next person who gets the same name.
+	// ErrOwnsMachines is the error for removing a person who owns machines. If the removal were allowed, the machines
+	// would belong to the next person who gets the same name.
 	ErrOwnsMachines = errors.New("the person owns machines")
 	// ErrNoPerson is the error for a person who does not exist.
 	ErrNoPerson = errors.New("there is no such person")

@@ -60,8 +60,8 @@ var (
 	// is unknown, used or expired. All of these cases get the same error.
 	ErrRefused = errors.New("unknown key")
 	ErrClosed  = errors.New("the store is closed")
-	// ErrAuditCopy is the error for pruning audit entries that are missing from the exported copy or differ
-	// from it.
+	// ErrAuditCopy means that audit entries cannot be pruned, because the exported copy lacks some of them or differs
+	// from the log.
 	ErrAuditCopy = errors.New("the exported copy does not contain all audit entries that would be removed")
 )
 

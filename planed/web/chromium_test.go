@@ -44,8 +44,8 @@ func (s *site) chromium() tab {
 	return tab{s.t, ctx}
 }
 
-// reach runs steps that load another page. The page must contain the text, and fit a desktop and a phone,
-// including its tables.
+// reach runs steps that load another page. It checks that the page contains the text, and that neither the page nor
+// its tables need horizontal scrolling on a desktop or a phone.
 func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	_, err := chromedp.RunResponse(b.ctx, steps...)

@@ -77,13 +77,13 @@ type Store interface {
 type Config struct {
 	Store  Store
 	Policy machine.Policy
-	URL    string // URL of the plane, which is the only allowed origin
+	URL    string // the plane's URL; forms are accepted only from this origin and those in URLs
 	// URLs returns all URLs of the plane. nil means that URL is the only one.
 	URLs func() []string
 	Now  func() time.Time
 	Log  hclog.Logger
-	// If RequireTouch is set, the pages refuse approvals, because they cannot use a security key. They tell the
-	// person to run fleet approve instead.
+	// If RequireTouch is set, the pages refuse approvals, because a page cannot ask for the touch of a security key.
+	// The person is told to run fleet approve instead.
 	RequireTouch bool
 	// Deciding applies the rate limit before each approval or denial. It returns how long the person must wait,
 	// or 0. If Deciding is nil, there is no limit.
@@ -247,8 +247,8 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 
 // signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
 // status. signedIn also limits concurrent requests, because a long page stays in memory until the browser has read
-// it. Only the requests of signed-in persons count, so strangers cannot keep people out. Each person also has a lower
-// limit, so that one person cannot use up the total.
+// it. Only requests from signed-in persons count toward the limit, so strangers cannot exhaust it. A smaller limit
+// per person keeps any one person from exhausting it.
 func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.visitor(w, r, status)

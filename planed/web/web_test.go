@@ -259,7 +259,7 @@ func TestForeignFormsAreRefused(t *testing.T) {
 	if a := victim.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}}, "Origin", "", "Sec-Fetch-Site", ""); a.StatusCode != 200 {
 		t.Error(a.StatusCode)
 	}
-	// An attacker cannot make the victim's browser sign in as the attacker.
+	// An attacker cannot sign the victim's browser in to the attacker's account.
 	link := s.link("mo").Reveal()
 	foreign := attacker.do("GET", "/web/sign-in?link="+link, nil).token(t)
 	fresh := s.browser()
@@ -277,8 +277,8 @@ func TestForeignFormsAreRefused(t *testing.T) {
 	}
 }
 
-// If an attacker sets the cookie beforehand, the victim still gets a new session,
-// which the attacker does not know. All cookies are restricted to this host.
+// If an attacker plants a session cookie before the victim signs in, the victim still gets a new session, which the
+// attacker does not know. All cookies are restricted to this host.
 func TestSignInAlwaysCreatesNewSession(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()

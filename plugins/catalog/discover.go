@@ -193,7 +193,8 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 	if err := runnable(f.Path); err != nil {
 		return refuse(CodeNotTaken, err.Error(), hintOurs)
 	}
-	if f.Own { // check only the lock file itself, because runnable has checked the directories above it
+	// Check who can change the lock file. Its parent directories need no check, because runnable has covered them.
+	if f.Own {
 		if err := notOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
 			return refuse(CodeNotTaken, err.Error(), "the lock file must belong to you or root, and must not be writable by anybody else")
 		}

@@ -281,8 +281,8 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	return nil, sdk.Attach(ctx, cc, id)
 }
 
-// deadlineSlack allows for a plugin noticing a deadline slightly before this process does. A call that is
-// cancelled within deadlineSlack of its deadline is reported as a timeout.
+// deadlineSlack is how long before its deadline a cancelled call already counts as a timeout. It is needed because a
+// plugin can notice the deadline slightly before this process does.
 const deadlineSlack = 250 * time.Millisecond
 
 // NewStream returns an error, because the plugin protocols contain no streaming calls.

@@ -80,8 +80,8 @@ func (p *process) closeAll() {
 	}
 }
 
-// Start starts the process. It keeps the starting OS thread alive until the process exits, because the kernel
-// sends the parent-death signal as soon as that thread ends.
+// Start starts the process. It keeps the OS thread that started the process alive until the process exits, because
+// the kernel sends the parent-death signal as soon as that thread ends.
 func (p *process) Start(context.Context) error {
 	started := make(chan error, 1)
 	go func() { // this goroutine ends when the process exits or is killed

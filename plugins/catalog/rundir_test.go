@@ -37,7 +37,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 	wg.Wait()
 }
 
-// Another account can create the base directory in /tmp first. Plugins must still be able to start.
+// Plugins must be able to start even if another account has already created the base directory in /tmp.
 func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 	base := "/usr" // belongs to root
 	if os.Geteuid() == 0 {

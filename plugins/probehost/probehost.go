@@ -141,8 +141,8 @@ func gather(data string) (sdk.Facts, string, error) {
 	}
 	f.CredentialWriteError = known.CredentialError
 	if known.ClockOffsetMS != nil {
-		// The document contains the plane's clock minus the machine's clock, and
-		// ClockOffset has the opposite sign.
+		// The document stores the plane's clock minus the machine's clock. Negate that value, because ClockOffset is
+		// the machine's clock minus the plane's.
 		d := time.Duration(min(max(-*known.ClockOffsetMS, -1e12), 1e12) * float64(time.Millisecond))
 		f.ClockOffset = &d
 	}

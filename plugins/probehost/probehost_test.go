@@ -151,8 +151,8 @@ func BenchmarkOneRun(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		// The CPU time of the plugins is included, because the process waits for
-		// them.
+		// The total includes the CPU time of the plugins, because they are child processes that agentd-probes waits
+		// for.
 		u := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 		spent += time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}

@@ -67,8 +67,9 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if own, err := s.ownsFiles(ctx, h); own || err != nil {
 		return err
 	}
-	// Stop any agent that still runs under the default name, which older versions of fleet used for every
-	// service. Other hosts that share the home directory are not affected.
+	// This installation switches to its own service name. Older versions of fleet gave every service the default
+	// name, so first stop any agent that still runs under it. Other hosts that share the home directory are not
+	// affected.
 	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
 		return err
 	}
@@ -91,7 +92,8 @@ func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
-		// Search only for this part of the path, because it never needs escaping.
+		// Search only for this part of the data directory's path, because a service file may contain the rest in
+		// escaped form.
 		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
 			return true, nil
 		}

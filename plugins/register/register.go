@@ -122,8 +122,8 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		names = catalog.ServiceManagers(all, facts.OS, facts.Arch)
 	}
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
-		// This program is run by `agentd enroll`, which has no --scope flag. The scope follows from the account, so
-		// the hint suggests using another account.
+		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
+		// therefore suggests using another account.
 		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
 	m, found, err := l.Best(ctx, names, o.scope)
 	if err != nil {

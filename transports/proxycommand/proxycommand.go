@@ -61,9 +61,8 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	return t.Start(ctx, th, target.Hop.ID, target.Proxy, target.ConnectTimeout)
 }
 
-// Start starts a ProxyCommand that connects to a hop. It returns after the program's first
-// output or after one second, so that it can report a program that fails at once. It reads
-// nothing from the stream.
+// Start starts a ProxyCommand that connects to a hop. To catch a program that fails at once, it waits up to one
+// second for the program's first output. It does not consume that output.
 func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string, proxy sdk.Proxy, timeout time.Duration) (net.Conn, error) {
 	p, conn, err := t.start(ctx, th, proxy)
 	if err != nil {

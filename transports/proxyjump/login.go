@@ -25,7 +25,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 	defer signer.close()
 	login := &sshlogin.Login{Signers: func() ([]ssh.Signer, error) { return signer.keys(ctx) }}
 	keyed, judged := make(chan struct{}), make(chan struct{})
-	var first, second sync.Once // close each channel only once, because HostKeyCallback runs at every key exchange
+	// HostKeyCallback runs at every key exchange, but must close each channel only once.
+	var first, second sync.Once
 	conf := &ssh.ClientConfig{
 		User:              hop.User,
 		ClientVersion:     "SSH-2.0-fleet",

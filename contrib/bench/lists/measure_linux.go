@@ -69,7 +69,8 @@ func (b *bench) showAtOnce() error {
 	return nil
 }
 
-// deletions deletes one lot of machines by label, and another lot by name. Half of the machines have links.
+// deletions measures two runs of `fleet delete` on `lot` machines each. One selects the machines by label, and the
+// other by name. Half of the machines have links.
 func (b *bench) deletions() error {
 	ctx := context.Background()
 	plane, err := operator.DirsOf(func(k string) string { return map[string]string{"HOME": b.dir}[k] }).OpenPlane("")
@@ -150,8 +151,8 @@ func report(title string, took time.Duration, memory int64, cpu string) {
 	fmt.Printf("%-44s %8.3f s %9s  %s\n", title, took.Seconds(), size, cpu)
 }
 
-// watchCPU returns a function that describes the CPU time per round since the call of watchCPU. On a busy computer,
-// CPU time is more meaningful than wall-clock time.
+// watchCPU starts measuring CPU time. The returned function formats the CPU time used since then, per round. On a
+// busy computer, CPU time is more meaningful than wall-clock time.
 func (b *bench) watchCPU() func(rounds int) string {
 	seconds := func() (commands, plane float64) {
 		var ended syscall.Rusage

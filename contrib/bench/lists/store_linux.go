@@ -17,8 +17,8 @@ import (
 
 func nameOf(i int) string { return fmt.Sprintf("node-%07d", i) }
 
-// fill adds n machines that have checked once. It writes the keys in ascending order, which is much
-// quicker. The names are in random order.
+// fill adds n machines that have each sent one check. It writes the database keys in ascending order, which is much
+// quicker. The machine names are in random order.
 func fill(path string, n int) (err error) {
 	st, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true})
 	if err != nil {

@@ -193,7 +193,7 @@ type took struct{ answer, output []time.Duration }
 // executing, so the time until this response does not depend on the command. The time until the
 // first output is measured too, and compared with a command that this program starts itself.
 //
-// A session host was reused if an earlier session had a session host with the same process ID.
+// A session host counts as reused if its process ID was already seen in an earlier session.
 func (a *onHost) starts(ctx context.Context) error {
 	var alone []time.Duration
 	var again, anew took

@@ -68,9 +68,8 @@ wait $server
 rm -rf "$1"
 `
 
-// Start starts a server on a free port of 127.0.0.1 and waits until it responds. The
-// context applies only to Start. The caller must call Close. As root, it creates /run/sshd,
-// which sshd needs, and leaves it there.
+// Start starts a server on a free port of 127.0.0.1 and waits until it responds. The context applies only to Start.
+// The caller must call Close. If Start runs as root, it creates /run/sshd, which sshd needs, and never removes it.
 func Start(ctx context.Context, opts Options) (*Server, error) {
 	sshd, err := findSSHD()
 	if err != nil {

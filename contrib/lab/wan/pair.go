@@ -134,7 +134,7 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 	}
 }
 
-// c.deliver writes data, or drops it if it belongs to the swallowed answer.
+// c.deliver writes data, or drops it if it is part of the answer that SwallowAnswer must drop.
 func (c *pair) deliver(d Direction, to *net.TCPConn, data []byte) bool {
 	if d == Up {
 		c.arm(data)
@@ -222,8 +222,8 @@ func (c *pair) arm(data []byte) {
 	}
 }
 
-// c.lost reports whether n bytes from the server must be dropped. It also restarts the timer,
-// because the answer counts as complete when the server has sent nothing for a while.
+// c.lost reports whether n bytes from the server must be dropped. If so, it restarts the timer that resets the
+// connection: the answer counts as complete once the server has been silent for Profile.Settle.
 func (c *pair) lost(n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -245,10 +245,10 @@ func (c *pair) lost(n int) bool {
 	return true
 }
 
-// requestFinder finds the first application data that a client sends. In a TLS stream,
-// these are records of type 23. In TLS 1.3, the client's last handshake message has the
-// same type. This does no harm, because the server has by then sent everything that the
-// client needs before its request. See RFC 8446, section 5.1.
+// requestFinder finds the first application data that a client sends. In a TLS stream, application data is in records
+// of type 23. In TLS 1.3, the client's last handshake message also has that type, so it is mistaken for the request.
+// This does no harm, because by then the server has sent everything that the client needs to send its real request.
+// See RFC 8446, section 5.1.
 type requestFinder struct {
 	started, tls bool
 	header       []byte

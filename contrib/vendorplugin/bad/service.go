@@ -16,7 +16,7 @@ import (
 // service is a small service manager. It works correctly, except for the selected fault.
 type service struct{ fault string }
 
-// Detect runs a command that is not in the description if the fault is "rude".
+// Detect misbehaves if the fault is "rude": it runs a command that the plugin's description does not list.
 func (s service) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if s.fault == "rude" {
 		if _, err := h.Run(ctx, sdk.Command{Argv: []string{"touch", "/tmp/was-here"}}); err != nil {
@@ -48,8 +48,8 @@ func (service) Enable(context.Context, sdk.Host, sdk.Spec) error {
 	return fmt.Errorf("%w: this service manager starts nothing at boot", sdk.ErrUnsupported)
 }
 
-// run runs a script on the host. Its arguments are the service's file, the latch and the
-// argv of the service.
+// run runs a script on the host. The script's arguments are the service's file, the latch and the argv of the
+// service.
 func (service) run(ctx context.Context, h sdk.Host, s sdk.Spec, script string) (string, error) {
 	r, err := h.Run(ctx, sdk.Command{Argv: append([]string{"sh", "-c", script, "sh", file(s), s.Latch}, s.Argv...)})
 	if err == nil && r.Exit != 0 {

@@ -82,7 +82,9 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 }
 
 func (p *plane) start(ctx context.Context, interval string) error {
-	if interval == quick { // make the plane forget the longer interval, or machines would stay present (R9)
+	// Make the plane forget its previous, longer check interval. Otherwise, it would still count silent machines as
+	// present (R9).
+	if interval == quick {
 		os.Remove(p.dir + "/pace.json")
 	}
 	p.log = &bytes.Buffer{}

@@ -134,8 +134,8 @@ type builtDoc struct {
 // workstations.
 func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 
-// lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the
-// vendor plugins to the lock file, and returns the links.
+// lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
+// plugins to the lock file. It returns the symbolic links as a map from name to target.
 func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, ask describes) (map[string]string, error) {
 	if err := firstparty.Lock(dir, version, onMachine); err != nil {
 		return nil, err

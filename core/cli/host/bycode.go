@@ -26,8 +26,8 @@ type byCode struct {
 	got    wire.EnrollPollAnswer
 }
 
-// withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved
-// with a code. "was" is the error from the attempt to connect normally. It is returned unchanged if fleet
+// withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
+// code. "was" is the error from the attempt to connect normally. withoutSession returns that error unchanged if fleet
 // cannot prompt, or if the problem is anything other than a missing login.
 func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)

@@ -80,8 +80,7 @@ var hostileLines = map[string]string{
 // connection needs plugins.
 var overSSH = map[string]bool{"update": true, "rollback": true, "uninstall": true, "host link": true}
 
-// silent lists the commands that print only text of fleet itself, even if the plane returns an
-// error.
+// silent lists the commands that never print text from the plane, even if the plane returns an error.
 var silent = map[string]bool{"logout": true, "host unlink": true, "host import": true}
 
 // raw lists the commands that print the content of a file on the machine. fleet must not change
@@ -148,7 +147,7 @@ func withSchema[T any](schema string) T {
 	return v
 }
 
-// hostileAnswers has the documents of the plane and the agent, by method and path.
+// hostileAnswers returns the routes of the fake plane or, if "agent" is true, of the fake agent.
 func hostileAnswers(agent bool) *http.ServeMux {
 	mux := http.NewServeMux()
 	on := func(pattern string, docs ...any) {
@@ -330,8 +329,8 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	return out.String() + errOut.String()
 }
 
-// checkHarmless fails if the output has a control character, or a line that begins with the second
-// line of evil.
+// checkHarmless fails if the output has a control character, or a line that begins with "forged", the second line of
+// the constant evil.
 func checkHarmless(t *testing.T, words []string, output string) {
 	t.Helper()
 	for l := range strings.Lines(output) {

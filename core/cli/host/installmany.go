@@ -61,7 +61,8 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 		return what, err
 	}
 	m := doc.Machine
-	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name) // if m is about to be renamed, --replace must not delete another machine
+	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
+	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.apply(ctx, m, o)
 	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
 	if f := fault.Of(err); f != nil {

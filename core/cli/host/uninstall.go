@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// runUninstall implements `fleet uninstall`. It treats the argument as an SSH destination only if it contains
-// @ or :, or if a host-only flag is given. A mistyped machine name therefore never makes fleet connect to an
-// unrelated host.
+// runUninstall implements `fleet uninstall`. It treats the argument as an SSH destination only if it contains @ or :,
+// or if a flag for SSH destinations is given, such as -p. A mistyped machine name therefore never makes fleet connect
+// to an unrelated host.
 func runUninstall(ctx context.Context, e *env, c *command.Call) error {
 	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
 		return uninstallHost(ctx, e, c)

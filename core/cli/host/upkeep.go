@@ -16,8 +16,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// The shared server runs automatic updates in the background, so they never delay a command or affect its
-// output or exit code. A private server runs no updates, because it exits with its command.
+// The shared fleet-host server runs automatic updates in the background, so they never delay a command or affect its
+// output or exit code. A private server, which serves only one command, runs no updates because it exits with that
+// command.
 const (
 	// upkeepAfter is how long an automatic update waits after a connection opens, so that it does not slow down
 	// the first command.

@@ -33,7 +33,7 @@
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
 //     fleet-host ends, fleet-front sends the part that the session has not received, so no input is
 //     repeated or lost.
-//   - fleet catches signals before it sends the Go frame, and the session starts only after that frame.
+//   - fleet catches signals before it sends the frame quick.Go, which allows the session to start.
 //     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
 //     that none is lost.
 //   - Every wait has a deadline, except waiting for the command to end and waiting for the person's
@@ -273,9 +273,9 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 	return err
 }
 
-// relay forwards signals to fleet-host until the channel is closed. After a second signal or a SIGHUP,
-// fleet-host should disconnect and leave the command running. If fleet-host takes too long, relay exits this
-// process. relay also exits the process if the output stalls after the first signal.
+// relay forwards signals to fleet-host until the channel is closed. After a second signal or a SIGHUP, fleet-host is
+// expected to disconnect and leave the remote command running. relay exits this process if fleet-host takes too long
+// to do so, or if the output stalls after the first signal.
 func (a *attempt) relay(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)

@@ -22,7 +22,7 @@ import (
 
 var words = []string{"fleet", "exec", "box", "--env", "A=b", "--", "echo", "--rejoin", "a b"}
 
-// id replaces the random session ID in the results.
+// id is the fixed session ID that served() puts into its results in place of the random one.
 const id = "s_abcdefghij"
 
 // host is a fake fleet-host that serves one command.
@@ -123,7 +123,8 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 	}()
 	socket, err := dial(l.Addr().String())
 	if err == nil {
-		err = limit(int(socket), syscall.SO_RCVTIMEO, time.Minute) // no test needs a minute; the test of the timeout sets its own limit
+		// This timeout is long enough never to expire. The test for timeouts sets a shorter one.
+		err = limit(int(socket), syscall.SO_RCVTIMEO, time.Minute)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -29,7 +29,7 @@ const (
 const (
 	Stdout = 'o' // length of the session output that follows, in bytes
 	Stderr = 'e'
-	Notice = 'n' // length of the message that follows, which fleet-host wants on standard error
+	Notice = 'n' // length of the message that follows, which fleet prints on standard error
 	Gap    = 'g' // number of bytes of output that are missing because the machine deleted them
 	Exit   = 'x' // the exit code
 )
@@ -37,7 +37,7 @@ const (
 // These are the frame kinds that fleet sends over the socket. Each frame also carries an integer, whose
 // meaning is given below.
 const (
-	Go     = 'r' // number unused; tells fleet-host that signal handlers are installed and the session can start
+	Go     = 'r' // signal handlers are installed, so the session can start; the integer is unused
 	Signal = 'k' // the number of a signal
 	Failed = 'f' // errno from a failed write to standard output or standard error
 	Input  = 'i' // number of bytes of standard input that follow this frame; 0 at the end of input

@@ -32,7 +32,7 @@ type sharedConn struct {
 	route   *sshconfig.Chain // nil until a client has sent it
 	conn    *ssh.Conn
 	dead    <-chan struct{}
-	trust   string // the host key pins as of the last call to Config.Trusted
+	trust   string // the snapshot of the host key pins that Config.Trusted last returned
 	attempt *attempt
 	awaited <-chan struct{} // the channel on which expectAnswer waits for incoming data
 	output  *dialOutput     // stderr of helpers such as a ProxyCommand; unsent output is shown at the next dial

@@ -220,9 +220,9 @@ func gone(c *ssh.Conn) bool {
 	}
 }
 
-// control runs `agentd start` or `agentd stop` on the machine. A "restart" request only starts the agent, because
-// clients send that request only if the agent is unresponsive. Unlike "start", "restart" does not start a
-// deliberately stopped agent.
+// control runs `agentd start` or `agentd stop` on the machine. Clients send "restart" only if the agent does not
+// answer, so that request also runs `agentd start`, without stopping the agent first. Unlike "start", it does not
+// start an agent that was stopped deliberately.
 func (a *requester) control(ctx context.Context) {
 	st, err := a.controlled(ctx)
 	a.answer(mux.Answer{Status: st, Error: mux.Exit(err)})

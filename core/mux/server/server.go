@@ -250,7 +250,9 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		return
 	}
 	c.SetDeadline(time.Time{})
-	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() { // OpRun from a newer fleet is only declined; fleet-front then replaces this server
+	// A client with a newer build replaces this server, except with OpRun. That request is declined instead, and
+	// fleet-front then replaces the server.
+	if h.Op != mux.OpRun && h.Build.Supersedes(s.Build) && s.retire() {
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}

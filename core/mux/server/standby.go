@@ -84,8 +84,9 @@ type watchedStream struct {
 	agent  *agent
 	client *requester
 
-	mu      sync.Mutex
-	used    bool            // set by the first write, which needs no timer because Server.up watches for its reply
+	mu sync.Mutex
+	// used is set by the first write. That write needs no timer, because Server.up already watches for a reply.
+	used    bool
 	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 

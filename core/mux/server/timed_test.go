@@ -46,8 +46,8 @@ func TestReadEndsAtDeadline(t *testing.T) {
 	})
 }
 
-// A deadline that passes while no call is running does not close the stream. An earlier
-// deadline replaces a later one.
+// A deadline that passes while no read or write is running does not close the stream. Setting an earlier deadline
+// overrides a later one.
 func TestDeadlineAffectsRunningCallsOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, far := timedPair()

@@ -56,7 +56,7 @@ func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err err
 	return b.links, err
 }
 
-// didYouMean returns a hint that suggests names similar to "word". It appends the text in "then".
+// didYouMean returns a hint that suggests names similar to "word", followed by the text of the parameter "then".
 func didYouMean(word string, names []string, then string) string {
 	exists := make(map[string]bool, len(names))
 	for _, name := range names {

@@ -133,7 +133,7 @@ func (s Spec) Flags() []ufcli.Flag {
 		&ufcli.IntFlag{Name: "max-failed", Usage: "skip the remaining machines after `N` failures; 0 means no limit"})
 }
 
-// withoutSSH maps each command name to an alternative that works without SSH access.
+// withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
 	"exec":      "fleet order submit MACHINE -- CMD",
 	"logs":      "fleet logs MACHINE --request --wait",

@@ -34,7 +34,7 @@ func machines(n int) []Machine {
 	return out
 }
 
-// use is a command line and the machines that its selector finds.
+// use describes one test run of a command: its Spec, the machines that its selector finds, and its Do function.
 type use struct {
 	spec     Spec
 	machines []Machine

@@ -207,9 +207,9 @@ func withLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	return out, nil
 }
 
-// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match, in the
-// links or at the plane, has priority over a prefix. If the plane does not answer, a prefix is refused,
-// because the plane may know another machine with exactly that name.
+// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
+// has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
+// may be the full name of another machine that only the plane knows.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
 	links, err := known(ctx, c)
 	if err != nil {

@@ -33,9 +33,9 @@ type Line struct {
 	Number int // line number, from 1
 	Marker string
 	Key    ssh.PublicKey
-	// WithoutPort is true if the line names the host but omits its port. As in ssh, such a line can only
-	// confirm or revoke the key that it contains. The line is ignored if the host presents a different key, or
-	// if it is a @cert-authority line.
+	// WithoutPort is true if the host was looked up as [host]:port, but the line names it without a port. As in ssh,
+	// such a line can only confirm or revoke the key that it contains. The line is ignored if the host presents a
+	// different key, or if it is a @cert-authority line.
 	WithoutPort bool
 }
 

@@ -94,8 +94,8 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 	}
 }
 
-// TestLineWithoutPortIsEvidenceForSameKey checks lines for the host without its port.
-// Like ssh, fleet uses such a line for another port only if the key is the same.
+// TestLineWithoutPortIsEvidenceForSameKey checks known_hosts lines that name the host without a port. Like ssh, fleet
+// applies such a line to a non-default port only if the line contains the key that the host presents.
 func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 	a, _ := newKey(t)
 	b, _ := newKey(t)

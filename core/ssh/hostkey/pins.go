@@ -2,7 +2,7 @@
 // person's pins. Matching lines in OpenSSH's known_hosts files help the person decide, but they confirm a key
 // only if the person asks for that with --trust.
 //
-// A pin belongs to one host, port and jump chain, and has the key's type and the key.
+// A pin belongs to one host, port and jump chain, and holds the key and its type.
 // The SSH client offers only algorithms that fit the pin. A key of another type on the
 // server therefore causes no alarm, but a changed key of the same type always does.
 // Only Set creates a pin, after a person confirmed the key.

@@ -122,7 +122,8 @@ func (w *world) relink() {
 	}
 }
 
-// The configuration file gets a mode that ssh refuses. The cached result must no longer be used.
+// The test gives an included configuration file permissions that ssh rejects. The cached result must then no longer
+// be used.
 func TestFileModeRefusedBySSHIsNotCached(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)

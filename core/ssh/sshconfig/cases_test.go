@@ -304,7 +304,8 @@ func used(c *Config) []Line {
 	return slices.DeleteFunc(c.Fields(), func(l Line) bool { return l.Keyword == "loglevel" || l.Keyword == "updatehostkeys" })
 }
 
-// testCache is a cache whose clock runs ahead, so that new files are old enough to be cached.
+// testCache returns a cache whose clock runs ahead, so that new configuration files count as old enough for ssh's
+// answer to be cached.
 func testCache(t testing.TB) *Cache {
 	c := NewCache(t.TempDir())
 	c.now = func() time.Time { return time.Now().Add(time.Minute) }

@@ -83,9 +83,9 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 	return c, nil
 }
 
-// jumps resolves the hosts in hop's ProxyJump, and also returns the `fleet trust` arguments for each. f holds
-// the target's flags. When resolving a jump host, it passes any earlier jump hosts to ssh with -J. That flag
-// overrides the host's own ProxyJump or ProxyCommand.
+// jumps resolves the hosts in hop's ProxyJump, and also returns the `fleet trust` arguments for each. f holds the
+// target's flags. To resolve a jump host, it passes any earlier jump hosts to ssh with -J, which overrides that
+// host's own ProxyJump or ProxyCommand.
 func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [][]string, error) {
 	list, err := hop.expander.jumps(hop.ProxyJump)
 	if err != nil {

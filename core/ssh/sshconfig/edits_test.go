@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// edits are the random changes of a test.
+// edits makes random changes to the files and environment variables of a test.
 type edits struct {
 	*world
 	*rand.Rand

@@ -151,8 +151,8 @@ func (v *inputs) include(name string, in source) error {
 	in.depth++
 	if strings.ContainsAny(name, "%$") {
 		// OpenSSH 9.9 and later expand tokens and variables in an Include path, but older versions use the path
-		// literally, so add both forms. fleet may expand some tokens differently from ssh. In that case
-		// compareTrace sees that ssh read an unexpected file, and the result is not cached.
+		// literally, so add both forms. If fleet expands a token differently from ssh, compareTrace sees that ssh
+		// read an unexpected file, and the result is not cached.
 		if strings.Contains(name, "%") && strings.ContainsAny(name, wildcards) {
 			return errNotCached("the configuration has an Include path with both tokens and wildcards")
 		}

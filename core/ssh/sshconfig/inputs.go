@@ -65,7 +65,7 @@ type fileID [2]uint64
 
 // file is a configuration file.
 type file struct {
-	optional bool // ssh might not read this file
+	optional bool // ssh may skip this file, depending on how it expands an Include path
 	programs int  // how many Match exec criteria the file contains
 	read     bool // ssh reported reading this file
 }
@@ -251,7 +251,7 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 // source describes where a configuration line comes from.
 type source struct {
 	user     bool // the file is part of the person's configuration, not the system's
-	optional bool // ssh might not read the file
+	optional bool // ssh may skip the file, depending on how it expands an Include path
 	depth    int  // the Include nesting depth, or -1 for a line given with -o
 }
 

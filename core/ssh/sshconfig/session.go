@@ -16,7 +16,9 @@ type Session struct {
 func (r Resolver) Session(c *Config) Session {
 	s := Session{Env: map[string]string{}, Agent: c.IdentityAgent}
 	for _, pattern := range c.dump.all("sendenv") {
-		if strings.IndexAny(pattern, "*?") == 0 { // a leading wildcard could override HOME and PATH, since sshd's AcceptEnv does not apply
+		// Skip a pattern that starts with a wildcard, because it could override HOME and PATH on the machine. Unlike
+		// with ssh, sshd's AcceptEnv does not filter these variables.
+		if strings.IndexAny(pattern, "*?") == 0 {
 			continue
 		}
 		for _, kv := range r.environ() {

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The first command starts ssh twice, because ssh's defaults are not cached yet.
+// The very first command is an exception: it starts ssh twice, because ssh's defaults are not cached yet.
 func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 	for what, c := range map[string]struct {
 		config string

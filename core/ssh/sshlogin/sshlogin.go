@@ -95,8 +95,8 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	return ssh.PublicKeys(rest...), nil
 }
 
-// tracked wraps a signer and records the outcome of each signing attempt in the Login. RSA always signs with
-// SHA-2.
+// tracked wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
+// does not list its algorithms, tracked offers only the SHA-2 algorithms.
 type tracked struct {
 	ssh.Signer
 	login *Login

@@ -23,8 +23,8 @@ func Tail(text []byte, n int) []byte {
 // Pack compresses as many of the newest complete lines as fit into wire.MaxLog bytes. It also reports whether
 // it dropped older lines.
 func Pack(text []byte) (packed []byte, truncated bool) {
-	// Only the uncompressed text is limited here. The compressed form then fits in wire.MaxLog too, because gzip
-	// always shrinks valid UTF-8 of nearly that size.
+	// Only the uncompressed text is limited here. The compressed form then fits in wire.MaxLog too: gzip can enlarge
+	// a short text, but it always shrinks valid UTF-8 whose size is near the limit.
 	text = bytes.ToValidUTF8(text[:bytes.LastIndexByte(text, '\n')+1], []byte("?"))
 	if truncated = len(text) > wire.MaxLog; truncated {
 		_, text, _ = bytes.Cut(text[len(text)-wire.MaxLog-1:], []byte("\n"))

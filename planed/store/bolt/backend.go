@@ -26,7 +26,9 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 }
 
 func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
-	nobody := new(ledger.Hot) // always allocated, so that known and unknown machines take the same time (R24)
+	// Allocate the placeholder for an unknown machine on every call, so that the call takes the same time whether or
+	// not the machine exists (R24).
+	nobody := new(ledger.Hot)
 	sh, h := b.hot(id)
 	defer sh.mu.Unlock()
 	if h == nil {

@@ -57,9 +57,9 @@ var (
 // Options are the options of Open. The zero value is suitable for planed serve.
 type Options struct {
 	Create bool // create the file if it does not exist
-	// Offline opens the store for maintenance while the plane is stopped. The store then leaves the recorded time of
-	// the plane's shutdown unchanged. If that time moved forward, the plane's downtime would count as silence of the
-	// machines, and they would look absent at the next start.
+	// Offline opens the store for maintenance while the plane is stopped. The store then does not update the time
+	// when the plane was last running. Otherwise, the next start would not see the downtime as an outage, and would
+	// report the machines as absent because they sent no checks during it.
 	Offline    bool
 	FlushEvery time.Duration // 0 means 5 s
 	// TombstonesFor is how long a tombstone is kept after its credential was last
@@ -344,7 +344,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			s.Epoch()    // detects clock jumps
+			s.Epoch()    // called for its side effect: it begins a new epoch if the clock has jumped
 			s.Flush(ctx) // ignore the error: Stats shows it, and the next tick writes the same pages again
 		case <-prune.C:
 			now := s.opts.Now()

@@ -87,8 +87,8 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 	return r, errors.Join(err, out.Flush())
 }
 
-// chains calls f for each audit entry that has a valid hash. During the call, r describes the chain that ends
-// with this entry.
+// chains calls f for each audit entry that has a valid hash. Before each call, it updates r to describe the unbroken
+// hash chain that ends with that entry.
 func chains(path string, r *store.Remains, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := survey{

@@ -34,8 +34,8 @@ func sample(t testing.TB) (file []byte, last uint64) {
 	return b.Bytes(), head.Seq
 }
 
-// tryFile uses a file as a store, which must not crash. If the file is refused as damaged, tryFile
-// checks the salvaged entries and returns their description.
+// tryFile checks that opening a file as a store does not crash. If Open refuses the file as damaged, tryFile salvages
+// the audit log, checks the salvaged entries, and returns the result of Salvage. Otherwise it returns nil.
 func tryFile(t *testing.T, file []byte) *store.Remains {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	if err := os.WriteFile(path, file, 0o600); err != nil {

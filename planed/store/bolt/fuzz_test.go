@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// FuzzRecords checks that a damaged record is refused, or can be written again
-// after reading.
+// FuzzRecords checks that arbitrary bytes either fail to decode, or yield a record that can be encoded and decoded
+// again.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte(`{"index":1,"owner":"dana","credential":{"generation":2},"told":{"body":"AAAA"}}`))
 	f.Add([]byte(`{"credential":{"superseded":["00","00","00","00"]}}`))

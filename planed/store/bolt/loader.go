@@ -20,8 +20,9 @@ type loader struct {
 	commit uint64 // the last transaction ID at the time of validation, or 0 for a new file
 
 	mu sync.Mutex
-	// pages holds one time per machine. At first, this is the issue time of the machine's credential, if the
-	// credential has been used. The finish method replaces it with the time of the last check.
+	// pages holds one time per machine. While the rows are loaded, this is a placeholder: the issue time of the
+	// machine's credential, or 0 if the credential was never used. The finish method replaces it with the time of the
+	// last check.
 	pages []*page
 	used  slotSet
 	err   error // the first error from decoding a row

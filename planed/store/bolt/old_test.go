@@ -155,8 +155,8 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	}
 }
 
-// The JSON field names in a record are part of format 4. Told uses types of
-// core/wire, so a change there must not lose what old files contain.
+// The JSON field names in a record are part of format 4. Some of them come from types in core/wire that machine.Told
+// uses. A change to those types must not make data in old files unreadable.
 func TestFormat4RecordKeepsReports(t *testing.T) {
 	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", []byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
 		"told":{"instance":"a","seq":9,"body":"AQAAAAAAAAAAAAAAAAAAAA==","said":"stopping","reason":"update","since":"2026-01-02T03:10:00.123456789Z","boot":"b","version":"1.4.0","os":"linux",

@@ -99,10 +99,9 @@ func (t *tx) putLogged() error {
 	return t.put(bucketMeta, metaLogged, binary.BigEndian.AppendUint64(v, uint64(t.logged)))
 }
 
-// loadLogged returns the number of audit entries and their size in bytes. The size that putLogged
-// stored does not include entries that an older planed added later. loadLogged reads at most about
-// a thousand of these and estimates the size of the others, because reading a large log could take
-// minutes.
+// loadLogged returns the number of audit entries and their size in bytes. The size that putLogged stored does not
+// include entries that an older planed added later. loadLogged measures at most about a thousand of those entries and
+// estimates the size of the rest, because reading a large log could take minutes.
 func loadLogged(t *bbolt.Tx, head uint64) (entries, size int64) {
 	first := firstEntry(t)
 	from := first

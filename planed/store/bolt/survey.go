@@ -44,8 +44,8 @@ type survey struct {
 	// The "record" callback runs for each readable value, and "gap" for each unreadable part. Either can be nil.
 	record func(bucket string, key, value []byte)
 	gap    func(bucket string)
-	// If inFileOrder is set, records are visited by file offset rather than by key. This is much faster on a
-	// cold disk, and needs about 100 bytes of memory for each page.
+	// If inFileOrder is set, records are visited by file offset rather than by key. This is much faster if the file
+	// is not in the page cache, but needs about 100 bytes of memory for each page.
 	inFileOrder bool
 	later       []*postponed
 

@@ -50,8 +50,8 @@ type tx struct {
 	held map[string]int64 // change in the total size of each submitter's unfinished orders
 }
 
-// put writes a record. Like del() and Append(), it returns the first error of the operation.
-// Callers can ignore this error, because attempt() checks it too.
+// put writes a record. Like tx.del and tx.Append, it returns the first write error of the current operation. Callers
+// can ignore the error, because the writer checks it too (see attempt).
 func (t *tx) put(bucket, k, v []byte) error {
 	return t.did(t.Bucket(bucket).Put(k, v))
 }

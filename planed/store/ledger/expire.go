@@ -15,8 +15,8 @@ import (
 // TombstonesFor is how long a tombstone is kept after its credential was last presented.
 const TombstonesFor = 400 * 24 * time.Hour
 
-// Expire removes expired sessions, invitations, tokens, approvals, wrong codes, logs and orders. A store calls
-// Expire every hour, so errors are ignored and the next call tries again.
+// Expire removes expired sessions, invitations, tokens, approvals, records of wrong enrollment codes, logs and
+// orders. It ignores errors, because a store calls it again every hour.
 func (s *Ledger) Expire(ctx context.Context, now time.Time) {
 	s.do(ctx, func(t *tx) error {
 		return errors.Join(

@@ -15,7 +15,7 @@ type Hot struct {
 	Credential identity.Row
 	body       [16]byte
 	instance   [32]byte // instance ID of the agentd run, padded with zeros
-	logs       int64    // when logs were requested, in Unix milliseconds, or 0; likewise for the next two fields
+	logs       int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
 	Rotate     int64
 	probe      int64
 	Staged     int64 // when the next generation was staged, or 0
@@ -115,7 +115,8 @@ func (h *Hot) refused(standing identity.Standing, at time.Time) Trace {
 	case identity.Barred:
 		h.barred = milli(at)
 	}
-	return Trace{Heard: standing == identity.Revoked} // keeps the tombstone while the deleted machine sends checks
+	// Record a deleted machine's check too, so that its tombstone does not expire while it still sends checks.
+	return Trace{Heard: standing == identity.Revoked}
 }
 
 // pay charges an authenticated request to the machine's rate limit.

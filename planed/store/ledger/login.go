@@ -31,10 +31,11 @@ func (r personRecord) person(name string) store.Person {
 }
 
 type sessionRecord struct {
-	Person    string    `json:"person"`
-	Key       string    `json:"key"` // fingerprint
-	Kind      string    `json:"kind,omitempty"`
-	Login     string    `json:"login,omitempty"`   // for a link or browser session: digest of the parent login session
+	Person string `json:"person"`
+	Key    string `json:"key"` // fingerprint
+	Kind   string `json:"kind,omitempty"`
+	// Login is set for sign-in links and browser sessions. It is the digest of the login session that created them.
+	Login     string    `json:"login,omitempty"`
 	Touched   bool      `json:"touched,omitempty"` // the person touched a security key to log in
 	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
@@ -86,7 +87,8 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 			if !known {
 				event("person.key_add", map[string]string{"key": l.Fingerprint, "invited_by": inv.By})
 			}
-			key.VouchesAt = time.Time{} // the person who made the invitation vouched for the key
+			// The key can vouch for changes immediately, because the inviter has vouched for it.
+			key.VouchesAt = time.Time{}
 		}
 		event("person.login", map[string]string{"key": l.Fingerprint})
 		drop, err := t.surplus(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.Key == l.Fingerprint })

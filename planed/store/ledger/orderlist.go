@@ -61,8 +61,8 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 					return errEnough
 				}
 				n++
-				// Decoding all orders would take too long. Skip those whose JSON does not contain
-				// the values of the filter.
+				// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
+				// match the filter.
 				next = binary.BigEndian.Uint64(k)
 				if !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
 					f.Failed && bytes.Contains(v, []byte(`"exit":0`)) {

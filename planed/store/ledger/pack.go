@@ -51,7 +51,8 @@ func (h *Hot) Unpack(summary, pulse []byte) error {
 	unpack(pulse, p[:])
 	suspected := h.two
 	unpack(summary, s[:])
-	if suspected && !h.two { // as in Warm, reset the lines when the machine is no longer a suspected clone
+	// As in Warm, reset the clone detection (machine.Lines) when the machine is no longer a suspected clone.
+	if suspected && !h.two {
 		h.lines = machine.Lines{}
 	}
 	return nil

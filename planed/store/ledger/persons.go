@@ -16,7 +16,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// receives returns an error if the person cannot own a machine.
+// receives checks whether the named person can be given a machine. It returns an error if the person does not exist
+// or is locked.
 func (t *tx) receives(name string) error {
 	p, ok, err := get[personRecord](t.Tx, Persons, name)
 	switch {

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/planed/vouch"
 )
 
-// live returns an error if the session or token ended after the request was accepted. A session therefore
-// cannot change anything once the plane has confirmed a lock, removal or logout.
+// live returns an error if the session or token has ended since the request was authenticated. As a result, a session
+// cannot change anything after the plane has confirmed a logout, or the locking or removal of its person.
 func (t *tx) live(d secret.Digest) error {
 	if d.IsZero() {
 		return nil

@@ -126,9 +126,9 @@ func (s *Store) beat(ctx context.Context) error {
 			e = e.reopened(now, policy.Silence())
 		}
 		e.alive = micros(now)
-		if !deaf { // a replica that cannot record checks does not keep the plane up
-			// The update is skipped if another replica wrote a heartbeat first. That replica has already
-			// recorded any outage.
+		if !deaf { // the plane counts as up only if a replica can record checks
+			// The UPDATE below changes nothing if another replica wrote a heartbeat first, unless this replica's
+			// clock has jumped. The other replica has already recorded any outage.
 			t.limit()
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)

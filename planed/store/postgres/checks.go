@@ -39,8 +39,8 @@ func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, er
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
 		if out, trace, done, refusal = h.Check(&c); !done {
-			// Record the time of the check here rather than in CheckRow. CheckRow's commit can wait a long time
-			// for a standby server, so it must not lock a row that other checks need.
+			// Record the time of the check here rather than in CheckRow. Writing it there would lock a row that other
+			// checks need until CheckRow commits, and that commit can wait a long time for a standby server.
 			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return trace

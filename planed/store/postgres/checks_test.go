@@ -78,7 +78,9 @@ func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 		b.want(t, s[i%2], identity.Current)
 	}
 	before, late := b.row(t, s[0]), *b
-	late.seq, late.body = 4, 9 // send s[0] a late check; only s[1] has seen a later one
+	// Replay an old sequence number to s[0]. It must recognize the check as late, although the newest check went to
+	// s[1].
+	late.seq, late.body = 4, 9
 	if late.want(t, s[0], identity.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
 		t.Errorf("before and after a late check:\n%+v\n%+v", before, b.row(t, s[1]))
 	}

@@ -109,7 +109,8 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 	switch {
 	case m.lock:
 		return s.writer, nil
-	case m.checks || store.IsUrgent(ctx) && m.limit == 0: // an urgent call with its own timeout is too slow for s.checks
+	// An urgent call also uses the pool for checks, unless it has its own timeout, which marks it as a slow query.
+	case m.checks || store.IsUrgent(ctx) && m.limit == 0:
 		return s.checks, nil
 	case m.machine:
 		return s.pool, s.forMachines
@@ -139,13 +140,15 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		return failed(err)
 	}
 	defer c.Release()
-	if m.limit == 0 { // ignore client disconnects, because cancelling a statement closes the database connection
+	// Keep running if the caller cancels ctx, because cancelling a statement closes the database connection.
+	if m.limit == 0 {
 		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
 	}
 	m.limit, m.idle = s.opts.allow(m.limit), s.opts.allow(m.idle)
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
 	if f, ok := errors.AsType[*failure](err); ok && f.lost {
-		c.Hijack().PgConn().Conn().Close() // close it here, or the pool would wait for the server before freeing the slot
+		// Close the connection ourselves. The pool would wait for the server before it frees the connection's slot.
+		c.Hijack().PgConn().Conn().Close()
 		s.pool.Reset()
 		s.checks.Reset()
 		s.writer.Reset()
@@ -174,8 +177,8 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	return r.Err
 }
 
-// limit sets the server's timeouts. The server then cancels a slow statement before the replica times out, and
-// ends the transaction if the replica hangs.
+// limit queues a statement that sets the server's timeouts for this transaction. They make the server cancel a slow
+// statement before the replica's own timeout expires, and end the transaction if the replica hangs.
 func (t *tx) limit() {
 	t.exec(`SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', $2, true)`,
 		strconv.FormatInt((t.mode.limit-time.Second).Milliseconds(), 10), strconv.FormatInt(cmp.Or(t.mode.idle, 2*time.Second).Milliseconds(), 10))

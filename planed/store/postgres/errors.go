@@ -35,7 +35,7 @@ var (
 type failure struct {
 	cause error
 	code  string // the SQLSTATE, if the server answered
-	lost  bool   // other connections to this server are probably useless too
+	lost  bool   // the connection is unusable, and the others to this server probably are too
 	final bool   // retrying later will not help
 }
 

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// A line is a queue that hands jobs to a single worker in batches. The jobs in a batch share one round trip and
-// one commit, which cost far more than writing a row.
+// A line is a queue that hands jobs to a single worker in batches. A round trip and a commit cost far more than
+// writing a row, so the jobs in a batch share them.
 type line[T any] struct {
 	pace
 	jobs  chan *job[T]

@@ -48,7 +48,7 @@ func (q *search) state() string {
 			return presence == wire.Present
 		}))
 	}
-	// Check times can be far in the future if the clock was set back. Such times need a separate cutoff.
+	// If the clock was set back, check times can lie far in the future. Compute a separate cutoff for those times.
 	future := max(0, q.Now.Add(q.Policy.Silence()).UnixMicro())
 	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END",
 		q.number(first(0, future)), q.number(future), q.number(first(future+1, 1<<60)))

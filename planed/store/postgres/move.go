@@ -149,7 +149,8 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	return nil
 }
 
-// loader holds the order queue that Load is reading, because one machine's queue can span groups of items.
+// loader carries one machine's order queue from one group of items to the next during Load, because a queue can be
+// split across groups.
 type loader struct {
 	machine string
 	queue   []order.Entry

@@ -49,7 +49,7 @@ type Options struct {
 	Now    func() time.Time // nil means time.Now; several goroutines call it
 
 	patient    bool          // allow a minute for a connection, for each statement, and between two statements
-	gatherFor  time.Duration // 0 means 20 ms
+	gatherFor  time.Duration // how long to collect checks or approval requests into one batch; 0 means 20 ms
 	migrations []string      // nil means the embedded ones
 }
 

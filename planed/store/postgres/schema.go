@@ -62,7 +62,9 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
 			defer cancel()
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
-			t.exec(`UPDATE plane SET version = $1`, has+1) // runs last, because some databases auto-commit schema changes
+			// Update the version after the migration has run, because some databases commit schema changes
+			// immediately.
+			t.exec(`UPDATE plane SET version = $1`, has+1)
 			return failed(err)
 		})
 	}

@@ -22,7 +22,7 @@ type uses struct {
 	by       map[user]machine.Uses
 }
 
-// user is the key of the "used" table.
+// user is the key of the "used" table. It identifies a machine or API path that used a retiring material.
 type user struct {
 	kind   string
 	caller bool

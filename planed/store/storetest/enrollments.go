@@ -108,8 +108,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A new request must replace an earlier one with the same poll secret. If it did not, more than enroll.MaxPending
-	// requests could be pending.
+	// A new request must replace an earlier one with the same poll secret. Otherwise, requests that share a poll
+	// secret could exceed the limit of enroll.MaxPending.
 	for range 2 {
 		first := newApplicant()
 		second := newApplicant()

@@ -263,7 +263,8 @@ func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 	if did, err := s.ChangePerson(t.Context(), change(store.PersonChange{Remove: true}, "ola")); err != nil || did.Orders != 1 {
 		t.Fatal(did, err)
 	}
-	submit(t, s, b, "b", Other, nil) // this order remains, as if the cancellation was interrupted
+	// Submit an order for the removed person, to simulate one that an interrupted cancellation left behind.
+	submit(t, s, b, "b", Other, nil)
 	join(t, s, "ola", wire.RoleMember, "SHA256:new")
 	wantStates(t, s, b, Base, "b cancelled person_locked", "a cancelled person_locked")
 	clean(t, s)

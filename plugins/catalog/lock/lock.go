@@ -51,8 +51,8 @@ type Entry struct {
 var ErrMalformed = errors.New("malformed lock file")
 
 // Parse parses and validates a lock file. It rejects the whole file if any part is invalid, but ignores unknown
-// fields. A future field that restricts plugins therefore needs a new schema, or this version would ignore the
-// restriction.
+// fields. If you add a field that restricts plugins, change Schema too, because older versions would otherwise ignore
+// the restriction.
 func Parse(b []byte) (Lock, error) {
 	var l Lock
 	if err := json.Unmarshal(b, &l); err != nil {

@@ -98,7 +98,8 @@ var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding
 // reboot. It checks only the requirements that the service manager plugin declares.
 func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Scope != sdk.ScopeUser {
-		return nil, nil // system services have no requirements; an empty scope means not installed yet
+		// System services have no requirements, and an empty scope means that the agent is not installed yet.
+		return nil, nil
 	}
 	var found []sdk.Finding
 	for _, need := range f.ServiceNeeds {
@@ -175,8 +176,8 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 var killSettings = []string{"busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager",
 	"KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers"}
 
-// killedAtLogout checks whether systemd-logind kills the agent at a logout. logind kills every process in the
-// login session's cgroup, even if the account lingers. The probe shares the agent's cgroup, so
+// killedAtLogout checks whether systemd-logind kills the agent at a logout. With KillUserProcesses=yes, logind kills
+// every process in the login session's cgroup, even if lingering is enabled. The probe shares the agent's cgroup, so
 // /proc/self/cgroup shows whether the agent is affected.
 func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.Init != "systemd" {
@@ -194,7 +195,8 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 		return nil, err
 	}
 	spare := []string{f.User}
-	if !kills(string(r.Stdout), "root") { // keep root exempt: the list in the remedy replaces logind's default exemption
+	// The remedy replaces logind's list of exempt accounts. If root is exempt now, add it to the new list.
+	if !kills(string(r.Stdout), "root") {
 		spare = append(spare, "root")
 	}
 	return []sdk.Finding{{

@@ -113,8 +113,8 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 	return s.checks
 }
 
-// soon returns an error if f() runs longer than five seconds. The error text names the event that should have
-// ended f().
+// soon returns an error if f runs longer than five seconds. The event argument describes what should have made f
+// return, and appears in the error.
 func soon(event string, f func()) error {
 	done := make(chan struct{})
 	go func() { // this goroutine never ends if f() does not return

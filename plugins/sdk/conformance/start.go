@@ -49,7 +49,7 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			h.text.Write(f.Content)
 		}
 		// Some service managers receive the program on a command line instead of in a file. If the files lack the
-		// program or its argument, also record the commands that these methods run.
+		// program or its argument, call Reload, Enable and Start, and search the commands that they run too.
 		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
 			if !h.has(program) || !h.has(argument) {
 				_ = do(ctx, h, spec)

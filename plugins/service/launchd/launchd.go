@@ -255,8 +255,8 @@ func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string
 	return nil
 }
 
-// Stop unloads the job, because KeepAlive would restart a killed agent. The
-// property list stays, so launchd loads the job again at the next boot or login.
+// Stop unloads the job. Killing the agent would not work, because KeepAlive would restart it. The property list
+// stays, so launchd loads the job again at the next boot or login.
 func (Manager) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	return bootout(ctx, h, s)
 }

@@ -70,7 +70,9 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 				return false, err
 			}
 			if last = complaint("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
-				return true, last // trying the next domain could load the job twice
+				// launchd is still busy with the job. Retry later, because trying the next domain now could load the
+				// job twice.
+				return true, last
 			}
 			again = again || r.Exit == exitIO
 		}

@@ -169,8 +169,8 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
-	// Simulate that the system has reused the old agent's process ID for the sleep process: the PID files contain
-	// that process's ID, but a different start time.
+	// Simulate PID reuse: write PID files that contain the process ID of the unrelated sleep process, but a different
+	// start time.
 	line := strconv.Itoa(other.Process.Pid) + " 00000000-0000-0000-0000-000000000000:12345\n"
 	for _, n := range []string{"pid", "child"} {
 		if err := os.WriteFile(filepath.Join(w.Data, "service", "fleet-agent."+n), []byte(line), 0o600); err != nil {

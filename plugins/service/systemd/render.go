@@ -56,7 +56,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	line("ConditionPathExists=!%s", specifiers(s.Latch))
 	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
-	// run, so it cannot tell systemd to stop, and systemd would restart it forever. The unit therefore starts only if
+	// even start, so it has no way to prevent systemd from restarting it forever. The unit therefore starts only if
 	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these two
 	// conditions is enough.
 	if arch := architectures[f.Arch]; arch != "" && s.Scope == sdk.ScopeUser {
@@ -111,8 +111,8 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	return out, nil
 }
 
-// unitUser returns the value of User=. It uses the user ID instead of the name in two cases: systemd would
-// mistake an all-digit name for an ID, and older versions reject a name with a space.
+// unitUser returns the value of User=. It uses the user ID instead of the name if the name consists only of digits,
+// which systemd would mistake for an ID, or contains a space, which older systemd versions reject.
 func unitUser(f sdk.Facts, s sdk.Spec) string {
 	if s.User == f.User && (strings.Trim(s.User, "0123456789") == "" || strings.Contains(s.User, " ")) {
 		return fmt.Sprint(f.UID)

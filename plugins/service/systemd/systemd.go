@@ -124,8 +124,8 @@ func systemctl(ctx context.Context, h sdk.Host, f sdk.Facts, scope sdk.Scope, ar
 	return h.Run(ctx, sdk.Command{Argv: append([]string{"systemctl"}, args...)})
 }
 
-// change runs a systemctl command that modifies the service. In system scope, the command runs as root.
-// Options must precede the verb, because the login can set POSIXLY_CORRECT.
+// change runs a systemctl command that modifies the service. In system scope, the command runs as root. Options must
+// precede the verb, because systemctl stops parsing options there if the account's environment sets POSIXLY_CORRECT.
 func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	f, err := h.Facts(ctx)
 	if err != nil {
