@@ -50,7 +50,8 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	// If the data directory of a running agent was deleted, a new install ends that agent, so that only the new one
 	// runs.
 	w.install(h, "erin", "wiped", "--service-manager", "plain")
-	w.sh(h, "erin", "rm -rf ~/.local")
+	// rm fails if the running agent creates a file in a directory that rm has just emptied.
+	w.sh(h, "erin", "for try in 1 2 3 4 5; do rm -rf ~/.local && exit; done; exit 1")
 	w.install(h, "erin", "anew", "--service-manager", "plain", "--replace")
 	w.nothing(h, "erin", "ps -u erin -o args= | grep '[a]gentd run' | sed 1d")
 	w.must("fleet", "exec", "anew", "--", "true")
