@@ -349,9 +349,9 @@ func (a *Agent) setUp(ctx context.Context) error {
 	}
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.DrainFile))
 	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || latch.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
-	// Some service managers ignore the latch and start agentd even though a person has stopped it. agentd then begins
-	// in the stopped state. With other service managers, `agentd run` exits earlier if the latch exists. A latch
-	// found here is then a new stop request, which stopIfLatched handles.
+	// Some service managers ignore the latch, and none sees a temporary latch, so agentd can be started even though a
+	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
+	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))

@@ -204,8 +204,8 @@ func TestGateTokenIsNotSentToUnprovenURL(t *testing.T) { // R26
 	})
 }
 
-// After the plane's URL changes, the machine sends its bearer token to the previous URL for only a month. The old
-// domain may get a new owner, who would receive the token if the machine trusts the system's root certificates.
+// If a machine trusts the system's root certificates, it sends its bearer token to the plane's previous URL for only
+// a month. The old domain may get a new owner, who would receive the token.
 func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -86,7 +86,7 @@ func (l *Loop) setProblem(problem string) {
 type candidate int
 
 const (
-	newest candidate = iota // the default until a check is refused: the newest credential that has worked
+	newest candidate = iota // the newest credential that has worked; this is the default until the plane refuses a check
 	nextKey
 	currentKey
 	bearerToken

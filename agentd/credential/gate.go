@@ -57,8 +57,8 @@ func (g *gates) version(version int64) *wire.CredentialGate {
 // use selects v as the token to present. v must be g.held or g.next.
 func (g *gates) use(v *wire.CredentialGate) { g.nextRefused, g.heldAccepted = v != g.next, false }
 
-// readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe
-// because the machine presents a token only after reading it back intact.
+// readGate reads the files `gate` and `gate.next`. A damaged gate.next is treated as missing. This is safe: the
+// machine writes a new token and reads it back before it presents it, so a partly written token was never used.
 func (s *Store) readGate() (g gates, err error) {
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {

@@ -4,7 +4,8 @@
 //     the body runs alternately with the same number of keep-alive connections.
 //   - The same with a new connection for each check.
 //   - The latency of both at 70 % of the highest rate of checks.
-//   - With -postgres, instead of the above: CPU time on PostgreSQL compared with bbolt, and the rows written.
+//   - With -postgres, instead of the above: the combined CPU time of planed and PostgreSQL, compared with
+//     planed on bbolt, and the rows written.
 //   - Memory (RssAnon) per machine, compared with an empty plane.
 //
 // It prints a JSON document. The server runs in its own process, so that the client's work

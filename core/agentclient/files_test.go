@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// A request that changes a file must not time out, even if the disk takes an hour. The response to a read must start
+// A request that changes a file must still succeed if the disk takes an hour. The response to a read must start
 // within callTimeout.
 func TestOnlyChangesWaitForSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -180,8 +180,8 @@ func (a *App) flagValues(ctx context.Context, with Completer, std IO, inv *invoc
 	return c
 }
 
-// choices returns a flag's allowed values. For flags other than ChoiceFlag, it reads them from a phrase such as ":
-// user or system" in the usage text.
+// choices returns a flag's allowed values. For flags other than ChoiceFlag, it reads them from a phrase such as
+// ": user or system" in the usage text.
 func choices(f cli.Flag, usage string) []string {
 	if g, ok := f.(*cli.GenericFlag); ok {
 		if c, ok := g.Value.(*choice); ok {

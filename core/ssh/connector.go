@@ -163,7 +163,7 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 		if ev.Kind == trust {
 			return trust, nil
 		}
-		hint = fmt.Sprintf("%s: --trust %s accepts this evidence", ev, ev.Kind)
+		hint = fmt.Sprintf("%s: --trust %s accepts this evidence, so use that value instead", ev, ev.Kind)
 	}
 	return "", fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s, and --trust %s does not confirm it: %s",
 		seen.Place, hostkey.Describe(seen.Key), trust, seen.WhyNoEvidence(trust, time.Now())).WithHint("%s", hint)

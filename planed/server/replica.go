@@ -130,7 +130,7 @@ func (s *Server) describe() admin.Replica {
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
 	if err := s.replica.unloaded; err != nil {
-		r.Waiting = append(r.Waiting, "you to fix this error and then send SIGHUP: "+err.Error())
+		r.Waiting = append(r.Waiting, "a successful reload of the shared CA files ("+err.Error()+"); fix that error, then send SIGHUP")
 	}
 	return r
 }

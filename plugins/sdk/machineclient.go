@@ -116,8 +116,8 @@ func (h transportHostClient) Output(ctx context.Context, data []byte) {
 	}
 }
 
-// lostTimeout is the time limit for reporting a lost connection to the host. It is short, because the plugin waits
-// for the report to be delivered before it closes its end of that connection.
+// lostTimeout is the time limit for telling the host that a connection was lost. It is short, because the plugin
+// waits for the report to be delivered before it closes its end of the lost connection.
 const lostTimeout = time.Second
 
 func (h transportHostClient) Lost(ctx context.Context, hop, reason string) {

@@ -216,7 +216,7 @@ func (s *submitter) address(ctx context.Context, at *fanout.One) (order.Address,
 	if err != nil {
 		why = err.Error()
 	}
-	return order.Address{}, fault.New(fault.Refused, "no_address", "the order address of %s is not known, and fleet cannot ask the machine: %s", at.Label(), why).
+	return order.Address{}, fault.New(fault.Refused, "no_address", "an order for %s needs the output of agentd id --audience, and fleet cannot fetch it over SSH: %s", at.Label(), why).
 		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience %s VALUE", name)
 }
 

@@ -13,7 +13,7 @@ import (
 const (
 	Facts    Table = "meta"      // see DumpFacts
 	Audit    Table = "audit"     // number → audit entry
-	Machines Table = "machine"   // ID → record, with index 0
+	Machines Table = "machine"   // ID → record, with the record's Index field set to 0
 	Requests Table = "enrolment" // digest of the code → request for approval
 )
 

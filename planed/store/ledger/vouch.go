@@ -13,7 +13,8 @@ import (
 )
 
 // live returns an error if the session or token has ended since the request was authenticated. As a result, a session
-// cannot change anything after the plane has confirmed a logout, or the locking or removal of its person.
+// cannot change anything after the plane has confirmed a logout, the removal of its key, or the locking or removal of
+// its person.
 func (t *tx) live(d secret.Digest) error {
 	if d.IsZero() {
 		return nil

@@ -56,8 +56,8 @@ func rollTo(t *testing.T, s store.Store) {
 	})
 }
 
-// gateUses tests that the store durably records which version of the gate token a machine presented before Check
-// returns. The use counts for the retiring version become durable only at the next flush, like check times.
+// gateUses tests that, before Check returns, the store has durably recorded which version of the gate token the
+// machine presented. The use counts for the retiring version become durable only at the next flush, like check times.
 func gateUses(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	moved, behind, deleted := newBox(t, s, Owner), newBox(t, s, Owner), newBox(t, s, Owner)
