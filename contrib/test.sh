@@ -20,8 +20,8 @@ make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
 # No result is reused, because go test does not notice changes in the programs that a test builds.
-# Many tests mostly wait, so four packages run at once, and those that wait longest start first.
+# Many tests mostly wait, so three packages run at once, and those that wait longest start first.
 # shellcheck disable=SC2086 # one flag or none
-exec go run ./contrib/testrun $race -vet=off -count=1 -timeout 60m -p 4 \
+exec go run ./contrib/testrun $race -vet=off -count=1 -timeout 60m -p 3 \
   ./contrib/e2e ./agentd/e2e ./contrib/swarm ./contrib/wallclock ./contrib/replicas ./contrib/moving \
   ./planed/... ./core/... ./plugins/... ./...

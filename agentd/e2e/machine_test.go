@@ -122,7 +122,7 @@ func (m *machine) killSessionHosts() {
 // agentd runs the program agentd with these arguments and returns its output and exit code.
 func (m *machine) agentd(stdin string, args ...string) (out, errOut string, exit int) {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), hangAfter)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, m.data+"/current/agentd", append(args, "--data", m.data, "--runtime", m.run)...)
 	cmd.Env = m.env
@@ -215,6 +215,10 @@ func (m *machine) waitExit() int {
 func (m *machine) running() bool {
 	return m.cmd != nil && syscall.Kill(m.cmd.Process.Pid, 0) == nil
 }
+
+// hangAfter is how long a command may run before a test treats it as hung. When the whole suite runs on two cores,
+// a command can take twenty times as long as usual.
+const hangAfter = 5 * time.Minute
 
 // patience limits every wait. It is long because the tests share a busy machine.
 const patience = time.Minute

@@ -19,7 +19,7 @@ import (
 )
 
 func ctx(t *testing.T) context.Context {
-	c, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+	c, cancel := context.WithTimeout(context.Background(), hangAfter)
 	t.Cleanup(cancel)
 	return c
 }

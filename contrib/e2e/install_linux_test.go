@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/creack/pty"
 
@@ -165,7 +164,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 	h := w.host(lab.HostSpec{Accounts: accounts})
 	for i, step := range steps {
 		account := accounts[i].Name
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		c := w.cmd(ctx, "fleet", w.installArgs(h, account, account)...)
 		stderr, err := c.StderrPipe()
 		if err != nil {

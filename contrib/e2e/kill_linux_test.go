@@ -84,7 +84,7 @@ func (k *killer) round(i int) {
 	after := time.Duration(k.rand.Int64N(int64(d.spans)))
 	what := fmt.Sprintf("round %d: %s, %s killed after %v", i, d.name, victim, after.Round(time.Millisecond))
 
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(k.t.Context(), hangAfter)
 	defer cancel()
 	c := k.cmd(ctx, "fleet", d.args...)
 	// The command gets its own process group, so that the programs that it starts can be

@@ -100,7 +100,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 
 	t.Run("watch", func(t *testing.T) { // R35
 		w.sh(h, "dana", "mkdir -p watched/a")
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
 		cmd := w.cmd(ctx, "fleet", "file", "watch", "box:watched", "--json")
 		var said lockedBuffer
@@ -170,7 +170,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			t.Fatal(err)
 		}
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "sleep", "1000"))
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
 		cmd := w.cmd(ctx, "fleet", "forward", "box", "0:"+agent.Socket, "--session", session, "--json")
 		out, err := cmd.StdoutPipe()
@@ -526,7 +526,7 @@ func TestClosedOutputEndsCommand(t *testing.T) { // R34
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
 	for _, args := range [][]string{{"box"}, {"--all"}, {"--all", "--jsonl"}} {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
 		c := w.cmd(ctx, "fleet", append(append([]string{"exec"}, args...), "--", "yes")...)
 		read, write, err := os.Pipe()
@@ -557,7 +557,7 @@ func TestClosedOutputEndsCommand(t *testing.T) { // R34
 	if err := json.Unmarshal([]byte(w.must("fleet", "exec", "--detach", "--json", "box", "--", "sh", "-c", "echo up; exec sleep 600")), &s); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
 	c := w.cmd(ctx, "fleet", "attach", "box", s.ID)
 	var out lockedBuffer

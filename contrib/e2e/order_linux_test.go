@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/contrib/lab"
 )
@@ -101,7 +100,7 @@ func (w *world) followsOutput(h *lab.Host) {
 		return nil
 	})
 	w.fails(9, "already running", "order", "cancel", "slow")
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
 	follow := w.cmd(ctx, "fleet", "order", "output", "laptop/slow")
 	var out lockedBuffer

@@ -26,6 +26,10 @@ import (
 // bin is the directory that contains fleet's programs and artifacts/.
 var bin string
 
+// hangAfter is how long a command may run before a test treats it as hung. When the whole suite runs on two cores,
+// a command can take twenty times as long as usual.
+const hangAfter = 5 * time.Minute
+
 func TestMain(m *testing.M) {
 	programs.ActAsSSH()
 	os.Exit(run(m))
@@ -103,7 +107,7 @@ func newWorldOf(t *testing.T, programs string) *world {
 func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab) (string, error)) *world {
 	t.Helper()
 	lab.Need(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
 	l, err := lab.New(ctx, t, lab.Options{Label: t.Name()})
 	if err != nil {
@@ -221,7 +225,7 @@ func (w *world) run(name string, args ...string) result { return w.input("", nam
 
 func (w *world) input(stdin, name string, args ...string) result {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), hangAfter)
 	defer cancel()
 	c := w.cmd(ctx, name, args...)
 	var out, errOut bytes.Buffer
@@ -258,7 +262,7 @@ func (w *world) fails(exit int, words string, args ...string) result {
 
 func (w *world) host(spec lab.HostSpec) *lab.Host {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
 	if spec.Name == "" {
 		spec.Name = "h1"
@@ -276,7 +280,7 @@ func (w *world) host(spec lab.HostSpec) *lab.Host {
 // sh runs a script on a host as an account, without SSH.
 func (w *world) sh(h *lab.Host, account, script string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), hangAfter)
 	defer cancel()
 	out, err := h.Exec(ctx, account, "sh", "-c", script)
 	if err != nil {
