@@ -58,7 +58,12 @@ func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpRun, Build: mux.Build{Program: 7}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := c.WriteMsgUnix([]byte{0}, unix.UnixRights(int(w.Fd())), nil); err != nil {
+	// Fd makes the pipe blocking. fleet sends a non-blocking one, so that the server can interrupt a write.
+	fd := int(w.Fd())
+	if err := unix.SetNonblock(fd, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := c.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil); err != nil {
 		t.Fatal(err)
 	}
 	request := strings.Join([]string{"s_abcdefghij", "/dir", "80", "2", "fleet", "exec", "HOME=/home/x"}, "\x00")
