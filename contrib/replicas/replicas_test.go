@@ -192,9 +192,9 @@ func TestRollingUpgradeToLaterSchema(t *testing.T) {
 func TestEachEventIsNotifiedOnce(t *testing.T) {
 	slow(t)
 	program := t.TempDir() + "/notify"
-	// Let a shell write the script. If this process wrote it, a concurrent fork could inherit the open file, and
-	// running the script would fail with ETXTBSY.
-	must(exec.Command("sh", "-c", `printf '#!/bin/sh\ncat >>"$0.log"\n' >"$0"; chmod 700 "$0"`, program).Output())
+	if err := programs.WriteExecutable(program, []byte("#!/bin/sh\ncat >>\"$0.log\"\n")); err != nil {
+		t.Fatal(err)
+	}
 	w := newWorld(t, pgtest.NewDatabase(t), "--notify", program, "--check-interval=10m")
 	m := w.admit("box")
 	jobs := 0
