@@ -61,8 +61,8 @@ func Plugins(dir string) error {
 	return nil
 }
 
-// WriteExecutable writes a program. No goroutine forks meanwhile, because the child would inherit the open file,
-// and running the program could then fail with ETXTBSY.
+// WriteExecutable writes a program to path. It blocks forks while it writes, because a child would inherit the open
+// file, and running the program could then fail with ETXTBSY.
 func WriteExecutable(path string, code []byte) error {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()

@@ -212,7 +212,7 @@ func (r *run) match(ctx context.Context) (bool, string, error) {
 const presentWithin = 15 * time.Second
 
 // awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check,
-// awaitPresent waits for the next check, and returns the last record if none comes.
+// awaitPresent waits up to presentWithin for the next check. If none arrives, the record shows the machine as absent.
 func (r *run) awaitPresent(ctx context.Context) (wire.Machine, error) {
 	for end := time.Now().Add(presentWithin); ; {
 		row, err := r.Plane.Machine(ctx, r.admitted.Machine)
