@@ -30,11 +30,11 @@ func (w *world) vendor(program string, names ...string) {
 }
 
 // w.traces lists what a plugin test could leave on a machine: files, units, crontab lines and
-// processes.
+// processes. The script must not contain "fleet-try" in one piece, or ps would also list the shell that runs it.
 func (w *world) traces(h *lab.Host) string {
 	return w.sh(h, "root", `{ find /home /root /etc/systemd /var/lib/fleet* /var/spool/cron /run/user /run/fleet* /tmp -name '*.journal' -prune -o -print 2>/dev/null |
 grep -v -e '/run/user/[0-9]*/systemd/' -e /systemd-private; crontab -u dana -l 2>/dev/null
-systemctl --no-legend --plain list-units --all '*fleet-try*'; ps -A -o args= | grep '[f]leet-try'; } | sort; true`)
+systemctl --no-legend --plain list-units --all '*fleet''-try*'; ps -A -o args= | grep '[f]leet-try'; } | sort; true`)
 }
 
 func TestPluginTestOnHost(t *testing.T) { // R40, R41
