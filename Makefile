@@ -69,26 +69,26 @@ demo: ## run the main job on a host of its own, in under two minutes
 	contrib/demo/demo.sh
 
 test: ## run every test, in about 25 minutes
-	contrib/test.sh
+	contrib/test/run.sh
 
 test-quick: ## run the tests that need no hosts and no root, in under two minutes
-	contrib/test.sh quick
+	contrib/test/run.sh quick
 
 e2e: artifact-linux-$(shell $(GO) env GOARCH) ## the end-to-end tests alone
-	$(GO) test -count=1 -timeout 60m ./contrib/e2e/...
+	$(GO) test -count=1 -timeout 60m ./contrib/test/e2e/...
 
 lint: ## formatting, vet, staticcheck, generated code, scripts
-	contrib/lint.sh
+	contrib/test/lint.sh
 
 bench: build ## the figures: sizes, start-up, memory, checks, installs
 	contrib/bench/run.sh
 
 load: build ## the load scenarios, with reports in bin/load; LOAD="-machines 1000 restart" chooses
 	contrib/setup.sh test
-	go run ./contrib/loadgen -planed $(BIN)/planed -out $(BIN)/load $(LOAD)
+	go run ./contrib/bench/loadgen -planed $(BIN)/planed -out $(BIN)/load $(LOAD)
 
 fuzz: ## every fuzz test for FUZZTIME (10 s) each
-	contrib/fuzz.sh $(or $(FUZZTIME),10s)
+	contrib/test/fuzz.sh $(or $(FUZZTIME),10s)
 
 clean: ## remove what was built
 	rm -rf $(BIN) $(CROSS) dist

@@ -13,11 +13,11 @@ set -eu
 # The packages are listed here and nowhere else.
 keys='openssh-client'                       # signs artifacts
 sshd='openssh-server'
-host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/lab, as root
+host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/test/lab, as root
 accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync strace qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 packaging='rpm man-db bash-completion'      # the tests of packages and manual pages
-database='postgresql libfaketime'           # contrib/pgtest, and a database with a wrong clock
+database='postgresql libfaketime'           # contrib/test/pgtest, and a database with a wrong clock
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 
 root=no

@@ -3,7 +3,7 @@ package certificate
 import (
 	"testing"
 
-	"fleet.example/fleet/contrib/golden"
+	"fleet.example/fleet/contrib/test/golden"
 )
 
 func TestDocuments(t *testing.T) {

@@ -80,7 +80,7 @@ func sameFile(a, b string) bool {
 }
 
 // maintain runs fleet-plugins from this program's directory to update or remove the installation. Package
-// plugins/maintain defines the arguments and the output.
+// core/install/maintain defines the arguments and the output.
 func maintain(ctx context.Context, c *command.Call, d place.Dirs, args ...string) (*wire.Install, error) {
 	dir, err := programDir()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/fakeplane"
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/fakeplane"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"

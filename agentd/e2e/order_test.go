@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/order"

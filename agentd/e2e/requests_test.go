@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/logtext"
 )

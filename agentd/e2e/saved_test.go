@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/saved"
+	"fleet.example/fleet/contrib/test/saved"
 )
 
 func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"fleet.example/fleet/contrib/fakeplane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/wire"
 )
 

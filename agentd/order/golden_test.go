@@ -3,7 +3,7 @@ package order
 import (
 	"testing"
 
-	"fleet.example/fleet/contrib/golden"
+	"fleet.example/fleet/contrib/test/golden"
 )
 
 // Later versions of agentd must be able to read the journal.

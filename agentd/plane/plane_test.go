@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/contrib/fakeplane"
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/fakeplane"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"fleet.example/fleet/contrib/foreign"
+	"fleet.example/fleet/contrib/test/foreign"
 	"fleet.example/fleet/core/socket"
 )
 

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/wire"
 )
 

@@ -1,14 +1,13 @@
-// Command fleet-plugins contains all of fleet's own plugins. The executable of each plugin is a symbolic link to this
-// program. See package firstparty.
+// Command fleet-plugins contains all of fleet's own plugins. Each plugin is a symbolic link to this program. One
+// program is much smaller than one per plugin, because all plugins need the gRPC code.
+//
+// The build runs the program as fleet-plugins to list the plugins, create the links and write plugins.lock.
+// agentd runs it to register, update and uninstall the agent.
 package main
 
-import (
-	"os"
-
-	"fleet.example/fleet/plugins/firstparty"
-)
+import "os"
 
 // version is set by the build.
 var version = "dev"
 
-func main() { os.Exit(firstparty.Main(os.Args, version, os.Stdout, os.Stderr)) }
+func main() { os.Exit(dispatch(os.Args, version, os.Stdout, os.Stderr)) }

@@ -39,7 +39,7 @@ go build -o "$dir/nothing" "$dir/empty/main.go"
 echo "a program that does nothing: $(median 50 "$dir/nothing")"
 echo "fleet version:               $(median 50 "$bin/fleet" version)"
 
-go build -o "$dir/lab" ./contrib/lab/cmd/lab
+go build -o "$dir/lab" ./contrib/test/lab/cmd/lab
 if why=$("$dir/lab" check 2>&1); then
   "$dir/lab" up --detach --account dana >"$dir/lab.json"
   lab_up=$(sed -n 's/^  "id": \(.*\),/\1/p' "$dir/lab.json")
@@ -94,13 +94,13 @@ fi
 echo "== the idle agent"
 contrib/bench/agentd/run
 echo "== checks of 100,000 machines, compared with a no-op handler"
-go run ./contrib/planebench
+go run ./contrib/bench/planebench
 echo "== the same with 100,000 waiting orders"
-go run ./contrib/planebench -orders
+go run ./contrib/bench/planebench -orders
 echo "== lists of 20,000 machines"
 go run ./contrib/bench/lists -bin "$bin"
 echo "== at the default interval: the start of an order, and the idle agent compared with the released one"
-go test ./contrib/moving -run '^$' -bench 'OrderStart|IdleAgent' -benchtime 5x -timeout 20m
+go test ./contrib/test/moving -run '^$' -bench 'OrderStart|IdleAgent' -benchtime 5x -timeout 20m
 
 echo "== rotation of 10,000 machines"
-go run ./contrib/swarm/cmd/rotatebench
+go run ./contrib/bench/rotatebench

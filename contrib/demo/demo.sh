@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 bin=$PWD/bin
 dir=$(mktemp -d /tmp/fleet-demo-XXXXXX)
 trap 'rm -rf "$dir"' EXIT
-go build -o "$dir/" ./contrib/lab/cmd/lab ./contrib/lab/cmd/loopback
+go build -o "$dir/" ./contrib/test/lab/cmd/lab ./contrib/test/lab/cmd/loopback
 own_home=$HOME
 export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data PATH=$bin:$PATH
 unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE

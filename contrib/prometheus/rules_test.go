@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/swarm"
+	"fleet.example/fleet/contrib/bench/swarm"
 )
 
 // promtool returns the path of promtool, which is a part of Prometheus. Without it, the

@@ -3,7 +3,7 @@ package artifact
 import (
 	"testing"
 
-	"fleet.example/fleet/contrib/golden"
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/wire"
 )
 

@@ -39,6 +39,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/proxy"
@@ -47,7 +48,6 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 

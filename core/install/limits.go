@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 )
 
 // A session cannot exceed the agent's hard resource limits. A user service gets its limits from PAM, as a login does.

@@ -8,10 +8,10 @@ import (
 	"path"
 	"strings"
 
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 )
 
 // The service record describes how the agent was registered with a service manager. The service may still

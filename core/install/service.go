@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 

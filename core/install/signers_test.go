@@ -12,7 +12,7 @@ import (
 
 	gossh "golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/lab/loopback"
+	"fleet.example/fleet/contrib/test/lab/loopback"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"

@@ -5,9 +5,9 @@ import (
 	"path"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 

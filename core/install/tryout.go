@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 

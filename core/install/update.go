@@ -10,11 +10,11 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/register"
 )
 
 // Update installs the workstation's agent artifact on a machine. The old version is kept for Rollback, and is

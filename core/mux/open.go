@@ -24,7 +24,7 @@ import (
 // Options tells Open how to find or start a fleet-host process.
 type Options struct {
 	Program string // the path of fleet-host
-	Socket  string // the socket of the shared fleet-host (see quick.Socket)
+	Socket  string // the socket of the shared fleet-host (see workstation.MuxSocket)
 	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new shared
 	// fleet-host. If an older fleet-host still listens there, it then finishes its work and exits.
 	Former string

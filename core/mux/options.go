@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/place/workstation"
 )
 
 // OptionsOf returns the options for a command. Commands share a fleet-host if they use the same state and
@@ -28,7 +28,7 @@ func OptionsOf(c *command.Call) (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
-	o := Options{Program: program, Socket: quick.Socket(c.Getenv, dir, program), Private: c.Bool("no-mux"), MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+	o := Options{Program: program, Socket: workstation.MuxSocket(c.Getenv, dir, program), Private: c.Bool("no-mux"), MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
 	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")

@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/place/workstation"
 )
 
 // Executable returns the path of fleet-host.
@@ -14,7 +14,7 @@ func Executable() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot find fleet's own directory: %w", err)
 	}
-	program, found, searched := quick.Helper(self, "fleet-host")
+	program, found, searched := workstation.FindProgram(self, "fleet-host")
 	if !found {
 		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host in %s", searched).
 			WithHint("install fleet's programs into one directory")
@@ -24,4 +24,4 @@ func Executable() (string, error) {
 
 // BuildOf identifies the fleet-host executable at the given path. A missing executable is treated as older
 // than all others.
-func BuildOf(program string) Build { return Build{Program: quick.Build(program)} }
+func BuildOf(program string) Build { return Build{Program: workstation.BuildOf(program)} }

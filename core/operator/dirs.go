@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/place/workstation"
 )
 
 // Dirs locates fleet's per-user directories. The methods State, Cache and Runtime also create the directory
@@ -91,9 +91,9 @@ func (d Dirs) Cache() (string, error) {
 	return d.private(filepath.Join(h, "fleet"))
 }
 
-// Runtime returns the directory for sockets (see quick.Dir).
+// Runtime returns the directory for sockets (see workstation.SocketDir).
 func (d Dirs) Runtime() (string, error) {
-	dir, err := d.private(quick.Dir(d.Getenv, d.UID))
+	dir, err := d.private(workstation.SocketDir(d.Getenv, d.UID))
 	if err != nil {
 		return "", fault.New(fault.Failure, "runtime_dir", "cannot use the directory for sockets: %w", err).
 			WithHint("set XDG_RUNTIME_DIR to a directory that only you can open")

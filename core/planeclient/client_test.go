@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"

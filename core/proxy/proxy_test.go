@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/fakeproxy"
+	"fleet.example/fleet/contrib/test/fakeproxy"
 	"fleet.example/fleet/core/secret"
 )
 

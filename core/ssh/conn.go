@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/ssh/sshlogin"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
 // Dialer opens the byte stream of an SSH connection.

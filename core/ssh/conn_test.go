@@ -20,8 +20,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/lab/loopback"
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/lab/loopback"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	sshagent "golang.org/x/crypto/ssh/agent"
 
-	"fleet.example/fleet/contrib/lab/loopback"
+	"fleet.example/fleet/contrib/test/lab/loopback"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"

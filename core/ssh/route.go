@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/ssh/sshlogin"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
 // Transport is a running transport plugin.

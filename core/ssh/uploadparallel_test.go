@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/lab/loopback"
-	"fleet.example/fleet/contrib/lab/wan"
+	"fleet.example/fleet/contrib/test/lab/loopback"
+	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 )

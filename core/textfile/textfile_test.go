@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 
-	"fleet.example/fleet/contrib/saved"
+	"fleet.example/fleet/contrib/test/saved"
 )
 
 func TestDecode(t *testing.T) {

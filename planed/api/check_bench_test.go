@@ -42,7 +42,7 @@ func (b readOnce) Read(p []byte) (int, error) {
 func (b readOnce) Close() error { return nil }
 
 // BenchmarkPlainCheck measures the handler without net/http and TLS.
-// contrib/planebench measures complete requests.
+// contrib/bench/planebench measures complete requests.
 func BenchmarkPlainCheck(b *testing.B) {
 	b.Run("open", func(b *testing.B) { benchmarkCheck(b, nil, "", 0) })
 	b.Run("100000 waiting orders", func(b *testing.B) { benchmarkCheck(b, nil, "", 100_000) })

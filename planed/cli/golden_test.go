@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	"fleet.example/fleet/contrib/golden"
+	"fleet.example/fleet/contrib/test/golden"
 )
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/pgtest"
-	"fleet.example/fleet/contrib/released"
+	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"

@@ -23,8 +23,8 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/port"
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"

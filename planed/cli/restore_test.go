@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/golden"
+	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/rotation"
 )

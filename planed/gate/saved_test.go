@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/saved"
+	"fleet.example/fleet/contrib/test/saved"
 )
 
 func TestGateFileAsPeopleSaveIt(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/golden"
-	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/contrib/test/golden"
+	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"

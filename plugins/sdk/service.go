@@ -3,6 +3,7 @@ package sdk
 import (
 	"context"
 	"io/fs"
+	"path"
 	"time"
 )
 
@@ -73,6 +74,10 @@ type Spec struct {
 	StartTimeout time.Duration // whole seconds, up to one hour
 	StopTimeout  time.Duration // whole seconds, up to one hour
 }
+
+// SharedHomeFile returns the path of a file that exists if another host has used the account's home directory, for
+// example over NFS. Only an installation in ScopeUser has this file.
+func (s Spec) SharedHomeFile() string { return path.Join(path.Dir(s.Latch), "shared") }
 
 // Detection is the result of ServiceManager.Detect.
 type Detection struct {

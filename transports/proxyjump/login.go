@@ -11,8 +11,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
-	"fleet.example/fleet/core/ssh/sshlogin"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
 // login logs in to a hop over conn.

@@ -22,8 +22,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/ssh/sshlogin"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 	"fleet.example/fleet/transports/direct"
 	"fleet.example/fleet/transports/proxycommand"
 )

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
-	"fleet.example/fleet/contrib/lab/loopback"
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/lab/loopback"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"

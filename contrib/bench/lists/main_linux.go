@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/datadir"
 )

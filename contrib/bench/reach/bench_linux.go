@@ -25,7 +25,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
-	"fleet.example/fleet/contrib/lab"
-	"fleet.example/fleet/contrib/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 // connect compares commands that first have to open a connection to the host, with and without a round

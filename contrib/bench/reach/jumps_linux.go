@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"fleet.example/fleet/contrib/lab"
+	"fleet.example/fleet/contrib/test/lab"
 )
 
 // jumps measures new connections through two jump hosts.

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/contrib/lab"
-	"fleet.example/fleet/contrib/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"

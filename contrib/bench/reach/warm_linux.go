@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/contrib/lab"
-	"fleet.example/fleet/contrib/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 const (

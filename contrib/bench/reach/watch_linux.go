@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/contrib/lab"
-	"fleet.example/fleet/contrib/lab/wan"
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/wire"
 )
 

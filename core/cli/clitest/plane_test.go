@@ -21,7 +21,7 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/contrib/port"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 // binaries is the directory of the tested programs: the real fleet and planed, and a fleet-host

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 
 	"golang.org/x/crypto/ssh"
 
@@ -17,7 +18,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/plugins/catalog/lock"
+	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -137,7 +138,8 @@ func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
 // lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
 // plugins to the lock file. It returns the symbolic links as a map from name to target.
 func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, ask describes) (map[string]string, error) {
-	if err := firstparty.Lock(dir, version, onMachine); err != nil {
+	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !onMachine(d) })
+	if err := lock.Link(dir, firstparty.Program, own); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(dir, lock.FileName)

@@ -12,17 +12,17 @@ import (
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/catalog"
-	"fleet.example/fleet/plugins/register"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -32,7 +32,7 @@ type env struct {
 	call     *command.Call
 	dirs     operator.Dirs
 	stateDir string
-	catalog  *catalog.Catalog
+	catalog  *plugin.Catalog
 	resolver sshconfig.Resolver
 	pins     *hostkey.Store
 	launch   func(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) // starts a transport
@@ -57,7 +57,7 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 	if c.Bool("verbose") {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
 	}
-	e.catalog = catalog.ForPerson(catalog.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
+	e.catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
 	e.catalog.Version, e.catalog.Log = b.Version, log
 	e.launch = e.transport
 	return e, nil
@@ -101,7 +101,7 @@ func (e *env) artifactDirs() []string {
 		dirs = append(dirs, filepath.Join(d, "artifacts"))
 	}
 	if self, err := os.Executable(); err == nil {
-		for _, place := range quick.Places(self) {
+		for _, place := range workstation.ProgramDirs(self) {
 			dirs = append(dirs, filepath.Join(place, "artifacts"))
 		}
 	}
@@ -126,7 +126,7 @@ func (e *env) installer(p *operator.Plane, client *planeclient.Client) (*install
 		return nil, err
 	}
 	in := &install.Env{Connector: e.connector(),
-		Managers: func(goos, goarch string) []string { return catalog.ServiceManagers(plugins, goos, goarch) },
+		Managers: func(goos, goarch string) []string { return plugin.ServiceManagers(plugins, goos, goarch) },
 		Launch:   register.Launch(e.catalog),
 		Artifact: func(goos, goarch string) (*artifact.Artifact, error) {
 			return artifact.Find(e.artifactDirs(), goos, goarch, signers)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/saved"
+	"fleet.example/fleet/contrib/test/saved"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh"

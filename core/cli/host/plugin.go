@@ -9,13 +9,13 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/catalog"
 	"fleet.example/fleet/plugins/sdk"
 )
 
 // catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
-func catalogToChange(b Build, c *command.Call) (*catalog.Catalog, error) {
+func catalogToChange(b Build, c *command.Call) (*plugin.Catalog, error) {
 	if !c.Bool("system") {
 		e, err := newEnv(b, c)
 		if err != nil {
@@ -31,7 +31,7 @@ func catalogToChange(b Build, c *command.Call) (*catalog.Catalog, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
-	plugins := catalog.ForSystem(self, catalog.SystemDir)
+	plugins := plugin.ForSystem(self, plugin.SystemDir)
 	plugins.Version = b.Version
 	return plugins, nil
 }
@@ -60,9 +60,9 @@ func runPluginList(_ context.Context, e *env, c *command.Call) error {
 	for _, p := range doc.Paths {
 		why := p.Why
 		switch p.State {
-		case catalog.StateTaken:
+		case plugin.StateTaken:
 			why = version[p.Path]
-		case catalog.StateSearched, catalog.StateAbsent:
+		case plugin.StateSearched, plugin.StateAbsent:
 			why = p.Source
 		}
 		rows = append(rows, []string{p.Path, p.State, why})
@@ -80,14 +80,14 @@ func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(catalog.ListDoc{Schema: catalog.SchemaPlugins, Plugins: []catalog.PluginDoc{p}, Paths: []catalog.PathDoc{}})
+		return c.Print(plugin.ListDoc{Schema: plugin.SchemaPlugins, Plugins: []plugin.PluginDoc{p}, Paths: []plugin.PathDoc{}})
 	}
 	_, err = c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.File, p.Version, p.SHA256)
 	return err
 }
 
 // pluginPath resolves the command's argument, a path or a plugin name, to the plugin's executable.
-func pluginPath(e *env) (path string, found *catalog.Found, err error) {
+func pluginPath(e *env) (path string, found *plugin.Found, err error) {
 	what := e.call.Arg(0)
 	if strings.ContainsRune(what, filepath.Separator) {
 		path, err = filepath.Abs(what)

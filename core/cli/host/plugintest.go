@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/plugins/catalog"
-	"fleet.example/fleet/plugins/catalog/localhost"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
@@ -27,7 +27,7 @@ func runPluginTest(ctx context.Context, e *env, c *command.Call) error {
 	if o.Confirm, err = confirmation(e.call); err != nil {
 		return err
 	}
-	var doc catalog.TestDoc
+	var doc plugin.TestDoc
 	switch {
 	case o.Scope != "" && o.Scope != "user" && o.Scope != "system":
 		return fault.Usagef("--scope must be user or system, not %q", o.Scope)
@@ -45,25 +45,25 @@ func runPluginTest(ctx context.Context, e *env, c *command.Call) error {
 }
 
 // testHere runs the read-only conformance checks for a plugin on this computer.
-func (e *env) testHere(ctx context.Context, path string) (catalog.TestDoc, error) {
+func (e *env) testHere(ctx context.Context, path string) (plugin.TestDoc, error) {
 	facts, err := localhost.Gather()
 	if err != nil {
-		return catalog.TestDoc{}, err
+		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.catalog.Test(ctx, path, catalog.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay})
+	return e.catalog.Test(ctx, path, plugin.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay})
 }
 
 // testThere tests a plugin on a machine over SSH.
-func (e *env) testThere(ctx context.Context, path string, o install.Options) (catalog.TestDoc, error) {
+func (e *env) testThere(ctx context.Context, path string, o install.Options) (plugin.TestDoc, error) {
 	h, err := e.findHost(ctx, o.Host)
 	if err != nil {
-		return catalog.TestDoc{}, err
+		return plugin.TestDoc{}, err
 	}
 	o.Host, o.SSH = h.Destination, h.Flags
 	in, err := e.installer(nil, nil)
 	if err != nil {
-		return catalog.TestDoc{}, err
+		return plugin.TestDoc{}, err
 	}
 	show := newProgress(e.call)
 	defer show.done()
@@ -73,10 +73,10 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (ca
 	}
 	t, err := in.Tryout(ctx, o)
 	if err != nil {
-		return catalog.TestDoc{}, err
+		return plugin.TestDoc{}, err
 	}
 	defer t.Close()
-	return e.catalog.Test(ctx, path, catalog.Ground{
+	return e.catalog.Test(ctx, path, plugin.Ground{
 		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay,
 		Service: func(ctx context.Context) (env conformance.ServiceEnv, err error) {
 			env.Host = t.Host()
@@ -98,7 +98,7 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (ca
 }
 
 // jumpHosts starts jump hosts to test a transport plugin.
-func jumpHosts() (catalog.Hops, error) {
+func jumpHosts() (plugin.Hops, error) {
 	h, err := hops.New(2)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
@@ -130,7 +130,7 @@ func runPluginRelay(ctx context.Context, _ Build, c *command.Call) error {
 	return err
 }
 
-func (e *env) printTest(doc catalog.TestDoc) error {
+func (e *env) printTest(doc plugin.TestDoc) error {
 	if e.call.WantsJSON() {
 		if err := e.call.Print(doc); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/mux/server"
+	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
@@ -24,7 +25,7 @@ type commands struct {
 
 func (r *commands) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || quick.Socket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(ours(c.Environ), r.own) {
+	if err != nil || workstation.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(ours(c.Environ), r.own) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}

@@ -4,7 +4,7 @@ import (
 	"net"
 	"testing"
 
-	"fleet.example/fleet/plugins/catalog"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -14,7 +14,7 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	e := &env{catalog: &catalog.Catalog{}} // there are no plugins
+	e := &env{catalog: &plugin.Catalog{}} // there are no plugins
 	tr, err := e.transport(t.Context(), "direct", sdk.NoTransportHost{})
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/contrib/foreign"
+	"fleet.example/fleet/contrib/test/foreign"
 )
 
 func TestSocketOfAnotherAccountGetsNoCommand(t *testing.T) {

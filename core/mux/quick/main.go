@@ -3,6 +3,8 @@ package quick
 import (
 	"os"
 	"syscall"
+
+	"fleet.example/fleet/core/place/workstation"
 )
 
 // Main runs the command through fleet-host if possible (see Try). Otherwise it replaces this process with
@@ -22,7 +24,7 @@ func Main(args []string, version string, widen func()) int {
 	if err != nil {
 		return fail("cannot find fleet's own directory: "+err.Error(), "")
 	}
-	front, found, searched := Helper(exe, "fleet-front")
+	front, found, searched := workstation.FindProgram(exe, "fleet-front")
 	if !found {
 		return fail("cannot find fleet-front in "+searched, "install fleet's programs into one directory")
 	}

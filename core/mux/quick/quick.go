@@ -56,6 +56,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/interrupt"
+	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/wire/sessionid"
 )
 
@@ -89,18 +90,18 @@ func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 		return 0, false, args
 	}
 	uid := os.Getuid()
-	dir := Dir(os.Getenv, uid)
-	host, found, _ := Helper(exe, "fleet-host")
-	if !found || !private(dir, uid) {
+	dir := workstation.SocketDir(os.Getenv, uid)
+	host, found, _ := workstation.FindProgram(exe, "fleet-host")
+	if !found || !workstation.IsPrivate(dir, uid) {
 		return 0, false, args
 	}
-	socket, err := dial(Socket(os.Getenv, dir, host))
+	socket, err := dial(workstation.MuxSocket(os.Getenv, dir, host))
 	if err != nil {
 		return 0, false, args
 	}
 	// Nothing is closed here, because this process soon ends or executes fleet-front.
 	a := attempt{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, widen: widen}
-	return a.run(Build(host))
+	return a.run(workstation.BuildOf(host))
 }
 
 type attempt struct {
@@ -216,7 +217,7 @@ func (a *attempt) handInput() int {
 	if len(a.input) == 0 {
 		return 0
 	}
-	path := Dir(os.Getenv, os.Getuid()) + "/input-" + a.session
+	path := workstation.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0

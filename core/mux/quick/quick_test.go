@@ -425,40 +425,6 @@ func TestOnlyExecIsRejoined(t *testing.T) {
 		}
 	}
 }
-
-func TestDirIsPrivate(t *testing.T) {
-	run := t.TempDir()
-	getenv := func(string) string { return run }
-	if err := os.Chmod(run, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if got := Dir(getenv, os.Getuid()); got != run+"/fleet" {
-		t.Error(got)
-	}
-	if err := os.Chmod(run, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if got := Dir(getenv, os.Getuid()); strings.HasPrefix(got, run) {
-		t.Errorf("%s is below a directory that others can enter", got)
-	}
-}
-
-func TestSocketDependsOnSettings(t *testing.T) {
-	seen := map[string]string{}
-	for _, name := range []string{"", "HOME", "XDG_STATE_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME", "FLEET_PLUGIN_DIR"} {
-		path := Socket(func(k string) string {
-			if k == name {
-				return "/x"
-			}
-			return ""
-		}, "/run", "/bin/fleet-host")
-		if other, ok := seen[path]; ok {
-			t.Errorf("%q and %q lead to the same socket", name, other)
-		}
-		seen[path] = name
-	}
-}
-
 func FuzzParseRequest(f *testing.F) {
 	f.Add(string(Request{Session: id, Dir: "/", Args: words, Width: 80, Environ: []string{"A=b", "HOME=/x"}}.message()[4:]))
 	f.Add(id + "\x00/\x000\x00-1")

@@ -1,18 +1,9 @@
 package quick
 
 import (
-	"path/filepath"
 	"syscall"
 	"unsafe"
 )
-
-// resolved follows the symbolic links in the path of a program.
-func resolved(exe string) string {
-	if real, err := filepath.EvalSymlinks(exe); err == nil {
-		return real
-	}
-	return exe
-}
 
 // await waits until fd is readable.
 func await(fd int) {

@@ -5,9 +5,6 @@ import (
 	"unsafe"
 )
 
-// resolved returns the path unchanged: on linux, os.Executable returns no symbolic links.
-func resolved(exe string) string { return exe }
-
 // peerUID returns the user ID of the process that listens on the socket.
 func peerUID(fd int) (int, error) {
 	cred, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)

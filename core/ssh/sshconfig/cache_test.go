@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 // world is a home directory with a configuration file and a cache.

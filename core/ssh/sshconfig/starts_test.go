@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/contrib/programs"
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 func TestMain(m *testing.M) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"

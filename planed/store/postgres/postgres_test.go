@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/pgtest"
+	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/storetest"

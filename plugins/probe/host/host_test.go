@@ -9,8 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/world"
-	"fleet.example/fleet/plugins/catalog/localhost"
+	"fleet.example/fleet/contrib/test/world"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/service/launchd"
@@ -18,12 +17,7 @@ import (
 )
 
 func TestPassesConformanceChecks(t *testing.T) { // R30
-	f, err := localhost.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.DataDir = t.TempDir()
-	env := conformance.ProbeEnv{Description: Describe("1"), Host: &localhost.Host{F: f}}
+	env := conformance.ProbeEnv{Description: Describe("1"), Host: world.ThisComputer(t)}
 	for _, c := range conformance.Probe(context.Background(), conformance.Local(Probe{}), env) {
 		t.Run(c.Name, func(t *testing.T) { c.Report(t) })
 	}

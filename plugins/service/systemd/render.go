@@ -8,7 +8,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -61,7 +60,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	// conditions is enough.
 	if arch := architectures[f.Arch]; arch != "" && s.Scope == sdk.ScopeUser {
 		line("ConditionArchitecture=|%s", arch)
-		line("ConditionPathExists=|!%s", specifiers(path.Join(path.Dir(s.Latch), place.SharedFile)))
+		line("ConditionPathExists=|!%s", specifiers(s.SharedHomeFile()))
 	}
 	line("StartLimitIntervalSec=0")
 	line("")

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/contrib/world"
+	"fleet.example/fleet/contrib/test/world"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 )

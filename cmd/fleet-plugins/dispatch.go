@@ -1,0 +1,68 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/probehost"
+	"fleet.example/fleet/core/install/maintain"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/plugins/firstparty"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// probesName is the name of the program that runs probes on a machine. It is another link to fleet-plugins,
+// because a second program with gRPC would make the artifact 50% larger.
+const probesName = "agentd-probes"
+
+// dispatch runs the part of the program that argv[0] names, and returns the exit code.
+func dispatch(args []string, version string, stdout, stderr io.Writer) int {
+	if len(args) == 0 {
+		return 2
+	}
+	name := filepath.Base(args[0])
+	if name == probesName {
+		return probehost.Main(args, version, stdout, stderr)
+	}
+	if name == firstparty.Program && len(args) > 1 && args[1] == register.Verb {
+		return register.Main(args[2:], version, stdout, stderr)
+	}
+	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
+		return maintain.Main(args[2:], version, stdout, stderr)
+	}
+	plugins := firstparty.Plugins(version)
+	for _, p := range plugins {
+		if p.Description.FileName() == name {
+			return p.Main(args)
+		}
+	}
+	err := errors.New("usage: fleet-plugins ls | lock DIR | register … | maintain … | --version")
+	switch {
+	case len(args) == 2 && args[1] == "ls":
+		err = list(stdout, plugins)
+	case len(args) == 2 && args[1] == "--version":
+		_, err = fmt.Fprintf(stdout, "%s %s\n", firstparty.Program, version)
+	case len(args) == 3 && args[1] == "lock":
+		err = lock.Link(args[2], firstparty.Program, firstparty.Descriptions(version))
+	}
+	if err != nil {
+		fmt.Fprintf(stderr, "fleet-plugins: %s\n", err)
+		return 1
+	}
+	return 0
+}
+
+// list prints one description per line.
+func list(w io.Writer, plugins []sdk.Plugin) error {
+	e := json.NewEncoder(w)
+	for _, p := range plugins {
+		if err := e.Encode(p.Description); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/wire"
+)
+
+// TestReleasedProgramsAndDataWork starts the released plane and the released agent, and a
+// session that keeps running. It then replaces the plane and later the agent by the programs of
+// this tree. After each step, the released fleet and the new fleet must both work with the same
+// state files.
+func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
+	t.Parallel()
+	lab.Need(t)
+	before := newWorldOf(t, released.Need(t, "../../.."))
+	h := before.host(lab.HostSpec{})
+	before.install(h, "dana", "box", "--label", "env=prod")
+	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
+	session := before.detach("box", "echo first; while [ ! -e go ]; do sleep 0.05; done; echo last; exit 3")
+	before.must("fleet", "workspace", "create", "box", "work")
+
+	now := *before
+	now.bin = bin
+	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_UPDATES=never") // if a variable is set twice, the last value counts
+	both := func(when string) {
+		t.Helper()
+		for name, w := range map[string]*world{"the released fleet": before, "the new fleet": &now} {
+			w.poll("a present machine with its label", func() error {
+				if m := w.show("box"); m.Presence != wire.Present || m.Labels["env"] != "prod" {
+					return fmt.Errorf("%s, %s: got %+v", when, name, m)
+				}
+				return nil
+			})
+			if out := w.must("fleet", "exec", "box", "--", "echo", "hello"); out != "hello\n" {
+				t.Errorf("%s, %s: exec printed %q", when, name, out)
+			}
+			if out := w.must("fleet", "exec", "-w", "work", "box", "--", "pwd"); !strings.HasSuffix(out, "/work\n") {
+				t.Errorf("%s, %s: the workspace is at %q", when, name, out)
+			}
+			if r := w.input(name, "fleet", "file", "write", "box:note"); r.exit != 0 {
+				t.Errorf("%s, %s: file write: %s", when, name, r)
+			}
+			if out := w.must("fleet", "file", "cat", "box:note"); out != name {
+				t.Errorf("%s, %s: the file has %q", when, name, out)
+			}
+			if out := w.must("fleet", "sessions", "box", "--json"); !strings.Contains(out, session.ID) {
+				t.Errorf("%s, %s: the session is not listed: %s", when, name, out)
+			}
+			w.must("fleet", "audit", "verify")
+		}
+	}
+	before.env = append(before.env, "FLEET_UPDATES=never")
+	both("with the released plane and agent")
+
+	now.checkNewCommandsWithOldAgent(h)
+
+	before.stopPlane()
+	now.startPlane()
+	t.Cleanup(now.stopPlane)
+	both("with the new plane")
+
+	now.fails(8, "session", "update", "box") // the running session defers the update
+	now.sh(h, "dana", "touch go")
+	if r := now.run("fleet", "attach", "box", session.ID); r.exit != 3 || r.out != "first\nlast\n" {
+		t.Errorf("the new fleet attached to a session of the released agent: %s", r)
+	}
+	now.must("fleet", "update", "box")
+	both("with the new agent")
+	before.must("fleet", "rotate", "box", "--wait")
+	before.must("fleet", "rollback", "box")
+	both("with the released agent again")
+
+	// A rollback does not wait for sessions. The new agent therefore has to work with the
+	// session host of the released version, which runs this session.
+	running := before.detach("box", "while [ ! -e more ]; do sleep 0.05; done; echo done")
+	now.must("fleet", "rollback", "box")
+	now.sh(h, "dana", "touch more")
+	if r := now.run("fleet", "attach", "box", running.ID); r.exit != 0 || r.out != "done\n" {
+		t.Errorf("the new agent and a session host of the released version: %s", r)
+	}
+
+	var all wire.Machines
+	if err := json.Unmarshal([]byte(before.must("fleet", "ls", "--json")), &all); err != nil || len(all.Machines) != 1 {
+		t.Errorf("want one machine, got %+v, %v", all, err)
+	}
+	now.must("fleet", "uninstall", "box", "--accept-lost-work")
+}

@@ -1,0 +1,130 @@
+package e2e
+
+import (
+	"encoding/json"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/core/wire"
+)
+
+// secondPlane starts another plane in the lab, with an operator of its own.
+func (w *world) secondPlane() *world { return w.secondPlaneAt("8444") }
+
+func (w *world) secondPlaneAt(port string) *world {
+	w.t.Helper()
+	o, listen, data := *w, net.JoinHostPort(w.lab.PlaneAddr(), port), w.dir+"/second"
+	o.url, o.env = "https://"+listen, append(w.env[:len(w.env):len(w.env)], "XDG_STATE_HOME="+data+"-state")
+	var p wire.Plane
+	if err := json.Unmarshal([]byte(o.must("planed", "init", "--data", data, "--url", o.url, "--owner", "dana", "--json")), &p); err != nil {
+		w.t.Fatal(err)
+	}
+	o.args = []string{"serve", "--data", data, "--listen", listen, "--test-floor", "200ms", "--check-interval", "500ms"}
+	o.startPlane()
+	w.t.Cleanup(o.stopPlane)
+	o.must("fleet", "login", o.url, "--ca-pin", p.CAPin, "--invite-file", p.InviteFile, "--key", w.lab.KeyPath())
+	return &o
+}
+
+// answers runs fleet at a terminal, and answers its question.
+func (w *world) answers(question, answer string, exit int, args ...string) {
+	w.t.Helper()
+	a := w.atTerminal(args...)
+	w.screen(&a.screen, question)
+	if _, err := a.keys.Write([]byte(answer + "\n")); err != nil {
+		w.t.Fatal(err)
+	}
+	if got := <-a.exit; got != exit {
+		w.t.Fatalf("exit %d, want %d: %s", got, exit, a.screen.String())
+	}
+}
+
+func (w *world) hasMachines(n int) {
+	w.t.Helper()
+	if got := len(w.machines()); got != n {
+		w.t.Fatalf("the plane has %d machines, want %d", got, n)
+	}
+}
+
+func TestMachineIsReplacedMovedAndRemoved(t *testing.T) { // R6
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	const wipe = "systemctl --user stop fleet-agent; rm -rf ~/.local/share/fleet-agent ~/.config/systemd"
+	install, replace := w.installArgs(h, "dana", "box"), w.installArgs(h, "dana", "box", "--replace")
+	uninstall := append([]string{"uninstall"}, w.dest(h, "dana")...)
+
+	old := w.install(h, "dana", "box").Machine.ID
+	w.sh(h, "dana", wipe)
+	w.fails(0, old+" is also named box (account dana at dana@"+h.Addr(), install...)
+	w.fails(0, "is also named box", "transfer", old, "--to", "dana")
+	w.answers("Delete that machine", "no", 0, install...)
+	w.hasMachines(2)
+	w.fails(0, "deleted the old machine "+old, replace...)
+	w.sh(h, "dana", wipe)
+	w.answers("Delete that machine", "yes", 0, install...)
+	w.hasMachines(1)
+
+	w.must("fleet", "workspace", "create", "box", "work")
+	second := w.secondPlane()
+	second.fails(9, "--replace", install...)
+	second.answers("Move it to "+second.url, "no", 9, replace...)
+	second.hasMachines(0)
+	second.answers("Move it to "+second.url, "yes", 0, replace...)
+	second.must("fleet", "exec", "-w", "work", "box", "--", "true")
+	w.must("fleet", replace...) // the first plane still has the old record
+	w.hasMachines(1)
+
+	w.fails(0, "fleet "+strings.Join(uninstall, " "), "delete", "box")
+	w.fails(2, "one HOST", append(uninstall, "--dry-run")...)
+	w.fails(5, "no agent is installed", append(uninstall, "--scope", "system")...)
+	w.fails(9, "1 workspace", uninstall...)
+	w.stopPlane()
+	w.must("fleet", append(uninstall, "--accept-lost-work")...)
+	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'; pgrep agentd")
+}
+
+func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	proxy, err := wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { proxy.Close() })
+	dest := []string{"dana@" + proxy.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h)}
+	install := append([]string{"install"}, dest...)
+
+	proxy.ResetAfter(wan.Up, 200<<10) // less than a block, so the upload makes no progress
+	w.fails(7, "no progress", install...)
+	w.hasMachines(0)
+
+	// The first connection of the next install is also cut, after 4 MiB. Its second connection is not cut.
+	proxy.ResetAfter(wan.Up, 4<<20)
+	proxy.SetProfile(wan.Profile{UpBytes: 1 << 20})
+	before := proxy.Forwarded(wan.Up)
+	a := w.atTerminal(install...)
+	w.screen(&a.screen, "host-key")
+	proxy.ResetAfter(wan.Up, 0)
+	proxy.SetProfile(wan.Profile{})
+	if exit := <-a.exit; exit != 0 || !strings.Contains(a.screen.String(), " connections") {
+		t.Fatalf("exit %d: %s", exit, a.screen.String())
+	}
+	archive, err := os.Stat(filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sent := proxy.Forwarded(wan.Up) - before; sent >= archive.Size()+4<<20 {
+		t.Errorf("the upload started over: %d bytes were sent for an archive of %d", sent, archive.Size())
+	}
+	w.hasMachines(1)
+	w.must("fleet", append([]string{"uninstall"}, dest...)...)
+	w.hasMachines(0)
+}

@@ -1,0 +1,364 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/wire"
+)
+
+// bin is the directory that contains fleet's programs and artifacts/.
+var bin string
+
+// hangAfter is how long a command may run before a test treats it as hung. When the whole suite runs on two cores,
+// a command can take twenty times as long as usual.
+const hangAfter = 5 * time.Minute
+
+func TestMain(m *testing.M) {
+	programs.ActAsSSH()
+	os.Exit(run(m))
+}
+
+func run(m *testing.M) int {
+	if lab.Available() != nil {
+		return m.Run() // without a lab, each test is skipped and prints the reason
+	}
+	if bin = os.Getenv("FLEET_BIN"); bin == "" {
+		root, err := filepath.Abs("../../..")
+		if err == nil {
+			cmd := exec.Command("make", "-s", "artifact-linux-"+runtime.GOARCH)
+			cmd.Dir, cmd.Stdout, cmd.Stderr = root, os.Stderr, os.Stderr
+			err = cmd.Run()
+		}
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "cannot build the programs:", err)
+			return 1
+		}
+		bin = filepath.Join(root, "bin")
+	}
+	// Parallel tests mostly wait, so more of them run at once than there are cores.
+	flag.Parse()
+	if err := flag.Set("test.parallel", "5"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return m.Run()
+}
+
+// world is a lab with a plane and a logged-in operator.
+type world struct {
+	t     *testing.T
+	bin   string // directory of the programs that the methods run
+	lab   *lab.Lab
+	dir   string // home/ of the operator, and plane/ with the plane's data
+	url   string
+	pin   string
+	args  []string // arguments of planed
+	plane *exec.Cmd
+	log   *lockedBuffer
+	env   []string
+}
+
+type lockedBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (l *lockedBuffer) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(p)
+}
+
+func (l *lockedBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	return newWorldOf(t, bin)
+}
+
+// newWorldOf is like newWorld, but runs the programs in the given directory.
+func newWorldOf(t *testing.T, programs string) *world {
+	t.Helper()
+	return newWorldAt(t, programs, func(_ context.Context, l *lab.Lab) (string, error) { return l.PlaneAddr(), nil })
+}
+
+// newWorldAt is like newWorldOf, but the plane listens at the address that at() returns.
+func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab) (string, error)) *world {
+	t.Helper()
+	lab.Need(t)
+	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
+	defer cancel()
+	l, err := lab.New(ctx, t, lab.Options{Label: t.Name()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := l.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	dir, err := os.MkdirTemp("/tmp", "fe2e")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	w := &world{t: t, bin: programs, lab: l, dir: dir, log: &lockedBuffer{}}
+	w.env = []string{"HOME=" + dir + "/home", "PATH=" + programs + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
+		"FLEET_NO_MUX=1", // otherwise, commands at a terminal would start a mux; startMux removes this variable
+		"LANG=C.UTF-8"}
+	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	addr, err := at(ctx, l)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listen := net.JoinHostPort(addr, "8443")
+	w.url = "https://" + listen
+	out := w.must("planed", "init", "--data", dir+"/plane", "--url", w.url, "--owner", "dana", "--json")
+	var p wire.Plane
+	if err := json.Unmarshal([]byte(out), &p); err != nil {
+		t.Fatalf("want the document of a new plane, got %v: %s", err, out)
+	}
+	w.pin = p.CAPin
+	w.args = []string{"serve", "--data", dir + "/plane", "--listen", listen, "--test-floor", "200ms", "--check-interval", "500ms"}
+	w.startPlane()
+	t.Cleanup(w.stopPlane)
+	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--invite-file", p.InviteFile, "--key", l.KeyPath())
+	return w
+}
+
+func (w *world) startPlane() {
+	w.t.Helper()
+	w.plane = exec.Command(filepath.Join(w.bin, "planed"), w.args...)
+	w.plane.Stderr, w.plane.Env = w.log, w.env
+	if err := w.plane.Start(); err != nil {
+		w.t.Fatal(err)
+	}
+	w.poll("a listening plane", func() error {
+		c, err := net.DialTimeout("tcp", strings.TrimPrefix(w.url, "https://"), time.Second)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
+}
+
+func (w *world) stopPlane() { w.endPlane(syscall.SIGTERM) }
+
+func (w *world) endPlane(sig syscall.Signal) {
+	if w.plane == nil {
+		return
+	}
+	w.plane.Process.Signal(sig)
+	w.plane.Wait()
+	w.plane = nil
+}
+
+func (w *world) poll(what string, f func() error) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), 60*time.Second)
+	defer cancel()
+	if err := lab.Poll(ctx, f); err != nil {
+		w.t.Fatalf("waiting for %s: %v", what, err)
+	}
+}
+
+// w.nothing runs a script repeatedly until its output is empty, because the files and processes
+// of an agent disappear shortly after the agent has ended.
+func (w *world) nothing(h *lab.Host, account, script string) {
+	w.t.Helper()
+	w.poll("files and processes to disappear", func() error {
+		if left := strings.TrimSpace(w.sh(h, account, script+"; true")); left != "" {
+			return errors.New(left)
+		}
+		return nil
+	})
+}
+
+// result is the output and the exit code of a program.
+type result struct {
+	out, err string
+	exit     int
+}
+
+func (r result) String() string {
+	return fmt.Sprintf("exit %d\nstdout: %s\nstderr: %s", r.exit, r.out, r.err)
+}
+
+func (w *world) cmd(ctx context.Context, name string, args ...string) *exec.Cmd {
+	c := exec.CommandContext(ctx, filepath.Join(w.bin, name), args...)
+	c.Env = w.env
+	// If the program still runs at the deadline, SIGQUIT makes it print its goroutines.
+	c.Cancel = func() error {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return c.Process.Signal(syscall.SIGQUIT)
+		}
+		return c.Process.Kill()
+	}
+	c.WaitDelay = 5 * time.Second
+	return c
+}
+
+func (w *world) run(name string, args ...string) result { return w.input("", name, args...) }
+
+func (w *world) input(stdin, name string, args ...string) result {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), hangAfter)
+	defer cancel()
+	c := w.cmd(ctx, name, args...)
+	var out, errOut bytes.Buffer
+	c.Stdin, c.Stdout, c.Stderr = strings.NewReader(stdin), &out, &errOut
+	err := c.Run()
+	var exit *exec.ExitError
+	if err != nil && !errors.As(err, &exit) {
+		w.t.Fatalf("%s %v: %v", name, args, err)
+	}
+	if ctx.Err() != nil {
+		w.t.Fatalf("%s %v hangs: %s", name, args, errOut.String())
+	}
+	return result{out.String(), errOut.String(), c.ProcessState.ExitCode()}
+}
+
+func (w *world) must(name string, args ...string) string {
+	w.t.Helper()
+	r := w.run(name, args...)
+	if r.exit != 0 {
+		w.t.Fatalf("%s %s: %s", name, strings.Join(args, " "), r)
+	}
+	return r.out
+}
+
+// w.fails runs fleet, which must fail with this exit code and these words on standard error.
+func (w *world) fails(exit int, words string, args ...string) result {
+	w.t.Helper()
+	r := w.run("fleet", args...)
+	if r.exit != exit || !strings.Contains(r.err, words) {
+		w.t.Errorf("fleet %s: want exit %d and %q: %s", strings.Join(args, " "), exit, words, r)
+	}
+	return r
+}
+
+func (w *world) host(spec lab.HostSpec) *lab.Host {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
+	defer cancel()
+	if spec.Name == "" {
+		spec.Name = "h1"
+	}
+	if spec.Accounts == nil {
+		spec.Accounts = []lab.Account{{Name: "dana"}}
+	}
+	h, err := w.lab.Host(ctx, spec)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return h
+}
+
+// sh runs a script on a host as an account, without SSH.
+func (w *world) sh(h *lab.Host, account, script string) string {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), hangAfter)
+	defer cancel()
+	out, err := h.Exec(ctx, account, "sh", "-c", script)
+	if err != nil {
+		w.t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return out
+}
+
+func (w *world) fingerprint(h *lab.Host) string {
+	w.t.Helper()
+	for _, k := range h.HostKeys() {
+		if strings.HasPrefix(k, "ssh-ed25519 ") {
+			c := exec.Command("ssh-keygen", "-lf", "-")
+			c.Stdin = strings.NewReader(k + "\n")
+			out, err := c.Output()
+			if err != nil {
+				w.t.Fatal(err)
+			}
+			return strings.Fields(string(out))[1]
+		}
+	}
+	w.t.Fatal("no ed25519 host key")
+	return ""
+}
+
+// dest returns the arguments that select an account on a host.
+func (w *world) dest(h *lab.Host, account string) []string {
+	return []string{account + "@" + h.Addr(), "-i", w.lab.KeyPath()}
+}
+
+func (w *world) installArgs(h *lab.Host, account, name string, more ...string) []string {
+	a := append([]string{"install"}, w.dest(h, account)...)
+	return append(append(a, "--name", name, "--fingerprint", w.fingerprint(h)), more...)
+}
+
+func (w *world) install(h *lab.Host, account, name string, more ...string) wire.Install {
+	w.t.Helper()
+	out := w.must("fleet", w.installArgs(h, account, name, append(more, "--json")...)...)
+	var doc wire.Install
+	if err := json.Unmarshal([]byte(out), &doc); err != nil {
+		w.t.Fatal(err)
+	}
+	return doc
+}
+
+func (w *world) show(name string) wire.Machine {
+	w.t.Helper()
+	var m wire.Machine
+	if err := json.Unmarshal([]byte(w.must("fleet", "show", name, "--json")), &m); err != nil {
+		w.t.Fatal(err)
+	}
+	return m
+}
+
+// silence is how long a machine stays present after a check: twelve times the plane's --test-floor.
+const silence = 2400 * time.Millisecond
+
+// present returns the record of a machine that must have sent a check already. On a busy computer, a late check makes
+// the machine absent for a moment, so present waits for the next one.
+func (w *world) present(name string) (m wire.Machine) {
+	w.t.Helper()
+	w.poll(name+" to be present", func() error {
+		if m = w.show(name); m.Presence == wire.Never {
+			w.t.Fatalf("%s has not sent a check: %+v", name, m)
+		}
+		if m.Presence != wire.Present {
+			return fmt.Errorf("it is %s", m.Presence)
+		}
+		return nil
+	})
+	return m
+}
+
+func (w *world) machines() []wire.Machine {
+	w.t.Helper()
+	var m wire.Machines
+	if err := json.Unmarshal([]byte(w.must("fleet", "ls", "--json")), &m); err != nil {
+		w.t.Fatal(err)
+	}
+	return m.Machines
+}

@@ -1,0 +1,129 @@
+package layout
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestArchitecturePageListsEveryPackage(t *testing.T) {
+	b, err := os.ReadFile("../../../docs/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, page, found := strings.Cut(string(b), "\n## Packages\n")
+	if !found {
+		t.Fatal("docs/architecture.md has no section Packages")
+	}
+	for _, p := range ours(t) {
+		name := strings.TrimPrefix(p.ImportPath, module)
+		if !strings.Contains(page, "`"+name+"`") {
+			t.Errorf("docs/architecture.md does not list %s", name)
+		}
+	}
+	for _, m := range regexp.MustCompile("`((?:core|agentd|planed|plugins|transports|cmd|contrib)/[a-z0-9/-]+)`").FindAllStringSubmatch(page, -1) {
+		if st, err := os.Stat(filepath.Join("../../..", m[1])); err != nil || !st.IsDir() {
+			t.Errorf("docs/architecture.md lists %s, which does not exist", m[1])
+		}
+	}
+}
+
+var (
+	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	heading = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	anchor  = regexp.MustCompile(`<a (?:id|name)="([^"]+)"`)
+	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+)
+
+// anchors returns the fragments that are valid in links to a page. GitHub makes them from the
+// headings.
+func anchors(page string) map[string]bool {
+	names := map[string]bool{}
+	for _, m := range heading.FindAllStringSubmatch(page, -1) {
+		names[strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = true
+	}
+	for _, m := range anchor.FindAllStringSubmatch(page, -1) {
+		names[m[1]] = true
+	}
+	return names
+}
+
+func TestDocsHaveNoBrokenLinks(t *testing.T) {
+	pages, err := filepath.Glob("../../../docs/*.md")
+	if err != nil || len(pages) < 10 {
+		t.Fatal(pages, err)
+	}
+	n := 0
+	for _, page := range append(pages, "../../../README.md") {
+		b, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range link.FindAllStringSubmatch(string(b), -1) {
+			if strings.Contains(m[1], "://") {
+				continue
+			}
+			n++
+			file, name, _ := strings.Cut(m[1], "#")
+			target := page
+			if file != "" {
+				target = filepath.Join(filepath.Dir(page), file)
+			}
+			to, err := os.ReadFile(target)
+			if st, dir := os.Stat(target); dir == nil && st.IsDir() {
+				err = nil
+			}
+			if err != nil {
+				t.Errorf("%s links to %s: %v", page, m[1], err)
+			} else if name != "" && !anchors(string(to))[name] {
+				t.Errorf("%s links to %s, but the page has no such heading", page, m[1])
+			}
+		}
+	}
+	if n < 50 {
+		t.Errorf("only %d links were found", n)
+	}
+}
+
+func TestReadmeShowsPicture(t *testing.T) {
+	b, err := os.ReadFile("../../../README.md")
+	if _, missing := os.Stat("../../../docs/overview.png"); err != nil || missing != nil || !strings.Contains(string(b), `<img src="docs/overview.png"`) {
+		t.Error("the README must show docs/overview.png", err, missing)
+	}
+}
+
+// cited finds the numbers of rules in comments.
+var cited = regexp.MustCompile(`\bR([0-9]{1,2})\b`)
+
+func TestCitedRulesExist(t *testing.T) {
+	b, err := os.ReadFile("../../../docs/guarantees.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := anchors(string(b))
+	n := 0
+	for _, p := range ours(t) {
+		for _, name := range p.GoFiles {
+			code, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, line := range strings.Split(string(code), "\n") {
+				_, comment, found := strings.Cut(line, "//")
+				if !found {
+					continue
+				}
+				for _, m := range cited.FindAllStringSubmatch(comment, -1) {
+					if n++; !known["R"+m[1]] {
+						t.Errorf("%s cites %s, which docs/guarantees.md does not have", name, m[0])
+					}
+				}
+			}
+		}
+	}
+	if n < 50 {
+		t.Errorf("only %d citations were found", n)
+	}
+}

@@ -1,0 +1,16 @@
+#!/bin/sh
+# Checks formatting, generated files and shell scripts, and runs go vet and staticcheck.
+set -eu
+cd "$(dirname "$0")/../.."
+unformatted=$(git ls-files '*.go' | grep -v '\.pb\.go$' | xargs gofmt -l)
+if [ -n "$unformatted" ]; then
+  echo "not formatted: $unformatted" >&2
+  exit 1
+fi
+go vet ./...
+GOOS=darwin go vet ./...
+go mod tidy -diff
+go tool -modfile=.ci/tools.mod staticcheck ./...
+plugins/proto/generate.sh --check
+# shellcheck disable=SC2046 # one word per file
+shellcheck $(git ls-files '*.sh') .ci/run

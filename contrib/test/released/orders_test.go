@@ -1,0 +1,61 @@
+package released
+
+import (
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/bolt"
+)
+
+// The released planed does not support orders, but after a rollback it can open a store that contains some. These
+// orders must still be waiting after the released planed has used the store.
+func TestReleasedPlanedOpensStoreWithOrders(t *testing.T) {
+	if testing.Short() {
+		t.Skip("building the released programs takes too long for -short")
+	}
+	planed, data := filepath.Join(Need(t, "../../.."), "planed"), filepath.Join(t.TempDir(), "data")
+	run := func(args ...string) {
+		t.Helper()
+		if out, err := exec.CommandContext(t.Context(), planed, append(args, "--data", data)...).CombinedOutput(); err != nil {
+			t.Fatalf("planed %v: %v: %s", args, err, out)
+		}
+	}
+	run("init", "--url", "https://127.0.0.1:8443", "--owner", "dana")
+	open := func() *bolt.Store {
+		t.Helper()
+		s, err := bolt.Open(filepath.Join(data, "plane.db"), bolt.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	s, by, now := open(), machine.By{Actor: "person:dana", Person: "dana", Owner: true}, time.Now()
+	m, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
+	if _, _, err := s.SubmitOrder(t.Context(), sub, by, now); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	run("check")
+	run("recover-owner") // writes to the store
+	s = open()
+	defer s.Close()
+	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
+	if err != nil || len(all) != 1 || all[0].State != wire.OrderWaiting {
+		t.Error(all, err)
+	}
+	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
+		t.Error(problems, err)
+	}
+}

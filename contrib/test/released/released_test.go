@@ -1,0 +1,128 @@
+package released
+
+import (
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// page has the subcommands and the flags that the help of a command lists.
+type page struct{ commands, flags []string }
+
+func parse(text string) (p page) {
+	section := ""
+	for line := range strings.Lines(text) {
+		line = strings.TrimRight(line, "\n")
+		if line != "" && line[0] != ' ' {
+			section = line
+			continue
+		}
+		entry, indented := strings.CutPrefix(line, "  ")
+		if !indented || entry == "" || entry[0] == ' ' || strings.HasPrefix(section, "Topics") || section == "Examples:" {
+			continue
+		}
+		for i, word := range strings.Fields(entry) {
+			word = strings.TrimSuffix(word, ",")
+			if strings.HasPrefix(word, "-") && (i == 0 || strings.HasPrefix(entry, "-") && i == 1) {
+				p.flags = append(p.flags, word)
+			} else if i == 0 && strings.HasSuffix(section, ":") && !strings.HasPrefix(section, "Usage") && !strings.HasPrefix(section, "Flags") {
+				p.commands = append(p.commands, word)
+			}
+		}
+	}
+	return p
+}
+
+// crawl reads the help of all commands of a program.
+func crawl(t *testing.T, program string) map[string]page {
+	t.Helper()
+	pages := map[string]page{}
+	var visit func(words []string)
+	visit = func(words []string) {
+		cmd := exec.Command(program, append([]string{"help"}, words...)...)
+		cmd.Env = append(os.Environ(), "HOME="+t.TempDir())
+		out, err := cmd.Output()
+		if err != nil {
+			return // there is no such help page: for some commands, only the released fleet-host has one
+		}
+		p := parse(string(out))
+		pages[strings.Join(words, " ")] = p
+		if len(words) < 3 {
+			for _, name := range p.commands {
+				visit(append(slices.Clone(words), name))
+			}
+		}
+	}
+	visit(nil)
+	return pages
+}
+
+// programs returns the absolute path of the directory with the programs of this checkout.
+func programs(t *testing.T, root string) string {
+	t.Helper()
+	dir := os.Getenv("FLEET_BIN")
+	if dir == "" {
+		if out, err := exec.Command("make", "-s", "-C", root, "build").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		dir = filepath.Join(root, "bin")
+	}
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// TestCommandsAndFlagsStay compares the help of all programs with the help of the released ones. Every released
+// command and flag must still exist, because people's scripts use them.
+func TestCommandsAndFlagsStay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("building the released programs takes too long for -short")
+	}
+	root := "../../.."
+	old := Need(t, root)
+	now := programs(t, root)
+	agent := t.TempDir()
+	if out, err := exec.Command("go", "build", "-o", agent, "fleet.example/fleet/cmd/agentd").CombinedOutput(); err != nil {
+		t.Fatalf("cannot build agentd: %v: %s", err, out)
+	}
+	for name, programs := range map[string][2]string{
+		"fleet":      {filepath.Join(old, "fleet"), filepath.Join(now, "fleet")},
+		"fleet-host": {filepath.Join(old, "fleet-host"), filepath.Join(now, "fleet-host")},
+		"planed":     {filepath.Join(old, "planed"), filepath.Join(now, "planed")},
+		"agentd":     {filepath.Join(old, "../.cache/cross/linux-amd64/agentd"), filepath.Join(agent, "agentd")},
+	} {
+		before, after := crawl(t, programs[0]), crawl(t, programs[1])
+		if len(before) < 8 {
+			t.Errorf("%s had only %d commands: %v", name, len(before), slices.Collect(maps.Keys(before)))
+		}
+		for command, was := range before {
+			is, ok := after[command]
+			if !ok {
+				t.Errorf("%s %s does not exist any more", name, command)
+				continue
+			}
+			for _, c := range was.commands {
+				if !slices.Contains(is.commands, c) {
+					t.Errorf("%s %s no longer lists %s", name, command, c)
+				}
+			}
+			for _, f := range was.flags {
+				// It is fine if the flag belongs to a subcommand now. Scripts still work, because
+				// a flag can be anywhere in the command line.
+				below := slices.ContainsFunc(is.commands, func(c string) bool {
+					return slices.Contains(after[strings.TrimSpace(command+" "+c)].flags, f)
+				})
+				global := slices.Contains(after[""].flags, f) // only the top-level help lists global flags
+				if !slices.Contains(is.flags, f) && !below && !global {
+					t.Errorf("%s %s has no %s any more", name, command, f)
+				}
+			}
+		}
+	}
+}

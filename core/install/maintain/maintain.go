@@ -1,0 +1,121 @@
+// Package maintain updates and removes the agent on the local machine.
+//
+// The steps are in core/install, and need the service manager plugins. agentd must stay small, so `agentd
+// update`, `agentd uninstall` and `agentd enroll` delegate the steps to fleet-plugins. Both programs always
+// have the same version, so the arguments and the output need not stay compatible between releases.
+//
+// The package must know nothing about the plane or credentials.
+package maintain
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
+)
+
+// Verb is the argument that makes fleet-plugins run Main.
+const Verb = "maintain"
+
+// outcome is the output of the program. Package agentd/cli reads it.
+type outcome struct {
+	Doc             *wire.Install
+	Exit            int // the exit code; 0 on success
+	Code, Msg, Hint string
+}
+
+type options struct {
+	local          install.Local
+	signers        string
+	acceptLostWork bool
+}
+
+// Main runs the program and returns its exit code. It prints each step on stderr, and the outcome
+// on stdout.
+func Main(args []string, version string, stdout, stderr io.Writer) int {
+	stderr = printable.Lines(stderr)
+	var o options
+	f := flag.NewFlagSet(Verb, flag.ContinueOnError)
+	f.SetOutput(stderr)
+	f.StringVar(&o.local.Dirs.Data, "data", "", "absolute path of the agent's data `directory`")
+	f.StringVar(&o.local.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
+	f.StringVar(&o.local.Session, "session", "", "`ID` of the session in which this program runs")
+	f.StringVar(&o.signers, "artifact-signers", "", "`file` with the public keys that verify artifacts")
+	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
+	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
+		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | check-uninstall | uninstall")
+		return fault.Usage
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	// Keep running if the terminal or a pipe closes, so that the work does not stop halfway.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
+	o.local.Notef = func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }
+	o.local.Report = func(s wire.Step) {
+		if s.Status == wire.StepFailed {
+			s.Detail = "" // omit the error here, because agentd prints it
+		}
+		fmt.Fprintln(stderr, strings.TrimSpace(fmt.Sprintf("%-12s %-8s %s", s.Name, s.Status, s.Detail)))
+	}
+	var out outcome
+	plugins, done, err := register.OwnPlugins(o.local.Dirs.Data, version, stderr)
+	if err == nil {
+		defer done()
+		o.local.Launch = register.Launch(plugins)
+		out.Doc, err = o.run(ctx, f.Arg(0), f.Arg(1))
+	}
+	if err != nil {
+		e := fault.Of(err)
+		out.Exit, out.Code, out.Msg, out.Hint = e.Exit, e.Code, e.Msg, e.Hint
+	}
+	if json.NewEncoder(stdout).Encode(out) != nil {
+		return fault.Failure
+	}
+	return out.Exit
+}
+
+func (o options) run(ctx context.Context, action, file string) (*wire.Install, error) {
+	switch action {
+	case "check-uninstall":
+		return o.local.CheckUninstall(ctx, o.acceptLostWork)
+	case "uninstall":
+		return o.local.Uninstall(ctx, o.acceptLostWork)
+	case "switch": // the version directory exists already
+		return o.update(ctx, artifact.OpenManifest, file)
+	case "update":
+		if strings.HasSuffix(file, ".json") {
+			return o.update(ctx, artifact.Open, file)
+		}
+		return o.update(ctx, artifact.OpenBundle, file)
+	}
+	return nil, fault.Usagef("unknown action %q", action)
+}
+
+func (o options) update(ctx context.Context, open func(string, artifact.Signers) (*artifact.Artifact, error), file string) (*wire.Install, error) {
+	signers, err := artifact.LoadSigners(o.signers)
+	if err != nil {
+		return nil, err
+	}
+	a, err := open(file, signers)
+	if errors.Is(err, artifact.ErrUntrusted) {
+		return nil, fault.Of(err).WithHint("this machine trusts the keys in %s; to make it trust the keys in a bundle, verify the bundle's SHA-256 and then run the bundle with sh", o.signers)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return o.local.Update(ctx, a)
+}

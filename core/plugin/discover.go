@@ -1,0 +1,367 @@
+package plugin
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Dir is a directory in which fleet looks for plugins.
+type Dir struct {
+	Path   string
+	Source string // where the path came from, such as an environment variable; for display
+	// Own means that the directory belongs to fleet's installation. The build puts a plugins.lock there to list
+	// fleet's own plugins.
+	Own bool
+}
+
+// Catalog is a set of plugin directories and lock files. The zero value has no plugins.
+type Catalog struct {
+	Dirs       []Dir  // earlier directories take precedence
+	PersonLock string // path of the person's plugins.lock, or "" if there is no such file
+	InstallDir string // Install copies plugins to this directory
+	RunBase    string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
+	Version    string // version of the program that hosts the plugins
+	Log        hclog.Logger
+	Limits     Limits
+
+	public bool // true if InstallDir and PersonLock are shared by all users
+}
+
+func (c *Catalog) log() hclog.Logger {
+	if c.Log == nil {
+		return hclog.NewNullLogger()
+	}
+	return c.Log
+}
+
+// Environment holds the values from which ForPerson derives the plugin directories.
+type Environment struct {
+	Getenv     func(string) string
+	Executable string // absolute path of the running program
+	StateDir   string // fleet's state directory
+	RunBase    string
+}
+
+// ForPerson returns the catalog for fleet on a workstation.
+func ForPerson(e Environment) *Catalog {
+	c := &Catalog{PersonLock: filepath.Join(e.StateDir, lock.FileName), RunBase: e.RunBase}
+	if d := e.Getenv("FLEET_PLUGIN_DIR"); d != "" {
+		c.Dirs = append(c.Dirs, Dir{Path: d, Source: "FLEET_PLUGIN_DIR"})
+	}
+	data, source := e.Getenv("XDG_DATA_HOME"), "XDG_DATA_HOME"
+	if !filepath.IsAbs(data) {
+		if home := e.Getenv("HOME"); home != "" {
+			data, source = filepath.Join(home, ".local", "share"), "home directory"
+		} else {
+			data = ""
+		}
+	}
+	if data != "" {
+		c.InstallDir = filepath.Join(data, "fleet", "plugins")
+		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
+	}
+	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: SystemDir, Source: "system", Own: true})
+	return c
+}
+
+// ForMachine returns the catalog for an installed version of the agent. The catalog searches only the
+// executable's directory.
+func ForMachine(executable, runBase string) *Catalog {
+	return &Catalog{Dirs: []Dir{besideExecutable(executable)}, RunBase: runBase}
+}
+
+func besideExecutable(executable string) Dir {
+	if real, err := filepath.EvalSymlinks(executable); err == nil {
+		executable = real
+	}
+	return Dir{Path: filepath.Dir(executable), Source: "beside the executable", Own: true}
+}
+
+// The possible outcomes for a directory or file that Discover looks at.
+const (
+	StateTaken    = "taken"    // fleet runs this plugin when it needs one with this name
+	StateShadowed = "shadowed" // another plugin with the same name has precedence
+	StateRefused  = "refused"  // fleet never runs this plugin; the field Why gives the reason
+	StateIgnored  = "ignored"  // the file is not named fleet-KIND-NAME
+	StateAbsent   = "absent"   // the directory does not exist
+	StateSearched = "searched" // the directory was searched
+)
+
+// Found is a file with a plugin's name (fleet-KIND-NAME). State says whether fleet accepts it.
+type Found struct {
+	Kind  sdk.Kind
+	Name  string
+	Path  string
+	State string // taken | shadowed | refused
+	Why   string
+	Own   bool       // the plugin ships with fleet
+	Entry lock.Entry // the entry for this file in plugins.lock; zero if there is none
+
+	code string // error code if the file was refused
+	hint string
+}
+
+// Tried records the outcome for one directory or file that Discover looked at.
+type Tried struct {
+	Path   string
+	Source string
+	State  string
+	Why    string
+}
+
+// Discover searches every directory without executing anything. If a lock file cannot be read, Discover returns
+// an error and marks the plugins that depend on that file as refused.
+func (c *Catalog) Discover() ([]Found, []Tried, error) {
+	person, err := c.personLock()
+	var found []Found
+	var tried []Tried
+	taken := map[string]string{}
+	for _, d := range c.Dirs {
+		entries, readErr := os.ReadDir(d.Path)
+		if readErr != nil {
+			t := Tried{Path: d.Path, Source: d.Source, State: StateRefused, Why: words(readErr)}
+			if errors.Is(readErr, fs.ErrNotExist) {
+				t.State = StateAbsent
+			}
+			tried = append(tried, t)
+			continue
+		}
+		tried = append(tried, Tried{Path: d.Path, Source: d.Source, State: StateSearched})
+		own, vendors := lock.Lock{}, person
+		if d.Own {
+			var ownErr, systemErr error
+			vendors, systemErr = withSystem(person, d.Path)
+			own, ownErr = lock.Read(filepath.Join(d.Path, lock.FileName))
+			err = errors.Join(err, ownErr, systemErr)
+		}
+		for _, e := range entries {
+			p := filepath.Join(d.Path, e.Name())
+			kind, name, ok := sdk.ParseFileName(e.Name())
+			if !ok {
+				// The executable's directory also holds unrelated programs, so report a file there only if its name
+				// starts with "fleet-".
+				if !d.Own || strings.HasPrefix(e.Name(), "fleet-") {
+					tried = append(tried, Tried{Path: p, Source: d.Source, State: StateIgnored, Why: "the name does not have the form fleet-KIND-NAME"})
+				}
+				continue
+			}
+			f := c.check(Found{Kind: kind, Name: name, Path: p}, own, vendors)
+			if f.State == StateTaken {
+				if first, dup := taken[e.Name()]; dup {
+					f.State, f.Why = StateShadowed, first+" has precedence"
+				} else {
+					taken[e.Name()] = p
+				}
+			}
+			found = append(found, f)
+			tried = append(tried, Tried{Path: p, Source: d.Source, State: f.State, Why: f.Why})
+		}
+	}
+	return found, tried, err
+}
+
+func (c *Catalog) personLock() (lock.Lock, error) {
+	if c.PersonLock == "" {
+		return lock.Lock{Schema: lock.Schema}, nil
+	}
+	return readOurLock(c.PersonLock)
+}
+
+// check decides whether fleet accepts a file as a plugin. It does not open the file.
+func (c *Catalog) check(f Found, own, person lock.Lock) Found {
+	base := filepath.Base(f.Path)
+	refuse := func(code, why, hint string) Found {
+		f.State, f.Why, f.code, f.hint = StateRefused, why, code, hint
+		return f
+	}
+	if e, ok := own.Get(base); ok {
+		f.Own, f.Entry = true, e
+	} else if e, ok := person.Get(base); ok {
+		f.Entry = e
+	}
+	if err := runnable(f.Path); err != nil {
+		return refuse(CodeNotTaken, err.Error(), hintOurs)
+	}
+	// Check who can change the lock file. Its parent directories need no check, because runnable has covered them.
+	if f.Own {
+		if err := notOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
+			return refuse(CodeNotTaken, err.Error(), "the lock file must belong to you or root, and must not be writable by anybody else")
+		}
+	}
+	if f.Entry.File == "" {
+		return refuse(CodeNotTaken, "no plugins.lock lists it", "if you trust it, run: fleet plugin install "+f.Path)
+	}
+	if code, why, hint := c.speaks(f.Entry.Description); code != "" {
+		return refuse(code, why, hint)
+	}
+	f.State = StateTaken
+	return f
+}
+
+// speaks returns an error code if the plugin and this version of fleet have no protocol in common.
+func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
+	ours := d.Kind.Protocol()
+	newest := 0
+	for _, p := range d.Protocols {
+		if p == ours {
+			return "", "", ""
+		}
+		var n int
+		if _, err := fmt.Sscanf(p[strings.LastIndexByte(p, '.')+1:], "v%d", &n); err == nil {
+			newest = max(newest, n)
+		}
+	}
+	theirs := strings.Join(d.Protocols, ", ")
+	if newest > sdk.ProtocolVersion {
+		return CodeTooNew, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade fleet, or install an older version of the plugin"
+	}
+	return CodeTooOld, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade the plugin"
+}
+
+// hintOurs explains which files fleet accepts as plugins.
+const hintOurs = "the plugin and every directory above it must belong to you or root, and must not be writable by anybody else"
+
+// runnable returns an error if fleet must not run the file because of its type, mode or
+// owner.
+func runnable(path string) error {
+	st, err := os.Stat(path) // follow symbolic links, because the target is what would run
+	if err != nil {
+		return errors.New(words(err))
+	}
+	if !st.Mode().IsRegular() {
+		return errors.New("not a regular file")
+	}
+	if st.Mode().Perm()&0o111 == 0 {
+		return errors.New("not executable")
+	}
+	return onlyOurs(path)
+}
+
+// onlyOurs returns an error if anyone other than this account or root could change or replace the file. It
+// checks the file and every directory above it, both before and after resolving symbolic links.
+func onlyOurs(path string) error {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	real, err := filepath.EvalSymlinks(abs)
+	if err != nil {
+		return err
+	}
+	checked := map[string]bool{}
+	for _, p := range []string{abs, real} {
+		for {
+			if !checked[p] {
+				checked[p] = true
+				if err := notOthers(p); err != nil {
+					return err
+				}
+			}
+			up := filepath.Dir(p)
+			if up == p {
+				break
+			}
+			p = up
+		}
+	}
+	return nil
+}
+
+// notOthers returns an error if anyone other than this account or root can change the file or directory p. It
+// accepts a writable directory with the sticky bit, such as /tmp, because other accounts can add files there
+// but cannot replace ours.
+func notOthers(p string) error {
+	st, err := os.Lstat(p)
+	if err != nil {
+		return err
+	}
+	if st.Mode()&fs.ModeSymlink != 0 {
+		return ownedByUs(p, st) // the mode of a symbolic link has no effect; onlyOurs also checks the link's directory
+	}
+	perm, sticky := st.Mode().Perm(), st.IsDir() && st.Mode()&fs.ModeSticky != 0
+	byGroup := perm&0o020 != 0
+	if sys, ok := st.Sys().(*syscall.Stat_t); byGroup && !sticky && perm&0o002 == 0 && ok {
+		byGroup = !privateGroup(sys.Gid)
+	}
+	if (byGroup || perm&0o002 != 0) && !sticky {
+		return fmt.Errorf("other accounts can write to %s (mode %04o)", p, perm)
+	}
+	return ownedByUs(p, st)
+}
+
+func ownedByUs(p string, st fs.FileInfo) error {
+	sys, ok := st.Sys().(*syscall.Stat_t)
+	if !ok {
+		return fmt.Errorf("cannot find the owner of %s", p)
+	}
+	if sys.Uid != 0 && sys.Uid != uint32(os.Geteuid()) {
+		return fmt.Errorf("%s belongs to another account (UID %d)", p, sys.Uid)
+	}
+	return nil
+}
+
+// words returns an error's text without the path, because callers print the path separately.
+func words(err error) string {
+	var pe *fs.PathError
+	if errors.As(err, &pe) {
+		return pe.Err.Error()
+	}
+	return err.Error()
+}
+
+// Find returns the plugin of this kind and name. If fleet refuses to run it, the error says why.
+// If there is no such plugin, the error lists the directories that were searched.
+func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
+	file := sdk.Description{Kind: kind, Name: name}.FileName()
+	found, tried, lockErr := c.Discover()
+	var refused *Found
+	for i, f := range found {
+		if f.Kind != kind || f.Name != name {
+			continue
+		}
+		if f.State == StateTaken {
+			return f, nil
+		}
+		if refused == nil {
+			refused = &found[i]
+		}
+	}
+	if refused != nil {
+		why, hint := refused.Why, refused.hint
+		if lockErr != nil && refused.Entry.File == "" {
+			why, hint = "a lock file cannot be read: "+lockErr.Error(), "repair or remove the lock file, then install the plugin again"
+		}
+		return Found{}, c.problem(refused.code, refused.Path, refused.Entry.Description.Version, "may not run: %s", why).WithHint("%s", hint)
+	}
+	var dirs []string
+	for _, t := range tried {
+		if t.State == StateSearched || t.State == StateAbsent {
+			dirs = append(dirs, t.Path)
+		}
+	}
+	return Found{}, fault.New(fault.Failure, CodeMissing, "fleet %s cannot find plugin %s in %s", c.version(), file, strings.Join(dirs, ", ")).
+		WithHint("fleet plugin ls shows every searched path")
+}
+
+// Named returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.
+func (c *Catalog) Named(kind sdk.Kind) ([]string, error) {
+	found, _, err := c.Discover()
+	var names []string
+	for _, f := range found {
+		if f.Kind == kind && f.State == StateTaken {
+			names = append(names, f.Name)
+		}
+	}
+	return names, err
+}

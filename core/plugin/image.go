@@ -1,0 +1,75 @@
+package plugin
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// maxPlugin is the size limit for a plugin file, in bytes.
+const maxPlugin = 512 << 20
+
+// image is a private, executable copy of a plugin.
+type image struct {
+	path   string // the path to execute
+	sha256 string
+	file   *os.File // keeps an anonymous copy alive; nil if the copy is a file in a directory
+}
+
+func (i *image) close() {
+	if i.file != nil {
+		i.file.Close()
+	}
+}
+
+// newImage copies a file and computes its hash. On Linux, the copy is an anonymous
+// file that nobody can change. On other systems, it is a file in the private
+// directory dir.
+func newImage(path, dir string) (*image, error) {
+	src, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
+	if err != nil {
+		return nil, err
+	}
+	defer src.Close()
+	st, err := src.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
+		return nil, fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
+	}
+	if img, err := anonymousImage(src, filepath.Base(path)); err == nil {
+		return img, nil
+	}
+	if _, err := src.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	return diskImage(src, filepath.Join(dir, "image"))
+}
+
+func diskImage(src io.Reader, path string) (*image, error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o500)
+	if err != nil {
+		return nil, err
+	}
+	sum, err := copyHashed(f, src)
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &image{path: path, sha256: sum}, nil
+}
+
+func copyHashed(dst io.Writer, src io.Reader) (string, error) {
+	h := sha256.New()
+	if _, err := io.CopyBuffer(struct{ io.Writer }{io.MultiWriter(dst, h)}, io.LimitReader(src, maxPlugin+1), make([]byte, 256<<10)); err != nil {
+		return "", err
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}

@@ -1,0 +1,347 @@
+package plugin
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// SchemaPlugins is the schema of a ListDoc.
+const SchemaPlugins = "fleet.plugins/v1"
+
+// ListDoc is the document fleet.plugins/v1, which `fleet plugin ls --json` prints.
+type ListDoc struct {
+	Schema  string      `json:"schema"`
+	Plugins []PluginDoc `json:"plugins"`
+	Paths   []PathDoc   `json:"paths"` // every path that was searched, in order
+}
+
+// PluginDoc describes a file with a plugin's name (fleet-KIND-NAME). State says whether fleet
+// accepts it.
+type PluginDoc struct {
+	File       string `json:"file"` // base name
+	Kind       string `json:"kind"`
+	Name       string `json:"name"`
+	Path       string `json:"path"`
+	State      string `json:"state"` // taken | shadowed | refused
+	Why        string `json:"why"`
+	FirstParty bool   `json:"first_party"`
+	Locked     bool   `json:"locked"`
+	SHA256     string `json:"sha256"`  // from the lock file
+	Version    string `json:"version"` // from the lock file
+	Summary    string `json:"summary"`
+}
+
+// PathDoc describes one searched path.
+type PathDoc struct {
+	Path   string `json:"path"`
+	Source string `json:"source"`
+	State  string `json:"state"` // searched | absent | taken | shadowed | refused | ignored
+	Why    string `json:"why"`
+}
+
+// List returns the plugins and the searched paths. It executes nothing. If a lock file cannot
+// be read, List returns an error together with the document.
+func (c *Catalog) List() (ListDoc, error) {
+	found, tried, err := c.Discover()
+	doc := ListDoc{Schema: SchemaPlugins, Plugins: []PluginDoc{}, Paths: []PathDoc{}}
+	for _, f := range found {
+		doc.Plugins = append(doc.Plugins, f.doc())
+	}
+	for _, t := range tried {
+		doc.Paths = append(doc.Paths, PathDoc(t))
+	}
+	return doc, err
+}
+
+func (f Found) doc() PluginDoc {
+	return PluginDoc{
+		File: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
+		State: f.State, Why: f.Why, FirstParty: f.Own, Locked: f.Entry.File != "",
+		SHA256: f.Entry.SHA256, Version: f.Entry.Description.Version, Summary: f.Entry.Description.Summary,
+	}
+}
+
+// Lookup finds a plugin by its file name (fleet-probe-host), by KIND-NAME (probe-host) or by
+// NAME (host). It returns an error if several plugins match.
+func (c *Catalog) Lookup(what string) (Found, error) {
+	found, _, err := c.Discover()
+	if err != nil {
+		return Found{}, err
+	}
+	var hits []Found
+	for _, f := range found {
+		if f.State != StateShadowed && isCalled(filepath.Base(f.Path), what) {
+			if i := slices.IndexFunc(hits, func(h Found) bool { return h.Kind == f.Kind && h.Name == f.Name }); i < 0 {
+				hits = append(hits, f)
+			} else if f.State == StateTaken {
+				hits[i] = f
+			}
+		}
+	}
+	switch len(hits) {
+	case 0:
+		return Found{}, fault.New(fault.NotFound, CodeMissing, "cannot find a plugin named %q", what).
+			WithHint("fleet plugin ls shows every searched path")
+	case 1:
+		return hits[0], nil
+	}
+	return Found{}, ambiguous(what, len(hits), filepath.Base(hits[0].Path))
+}
+
+// isCalled reports whether `word` names the plugin file, as fleet-KIND-NAME, KIND-NAME or NAME.
+func isCalled(file, word string) bool {
+	_, name, ok := sdk.ParseFileName(file)
+	return ok && (word == file || "fleet-"+word == file || word == name)
+}
+
+func ambiguous(word string, plugins int, example string) error {
+	return fault.Usagef("%q is the name of %d plugins; use the file name, such as %s", word, plugins, example)
+}
+
+// Describe runs `NAME describe` on a private copy of the plugin, and returns the description and the copy's
+// SHA-256 hash.
+func (c *Catalog) Describe(ctx context.Context, path string) (sdk.Description, string, error) {
+	return c.describe(ctx, path, path)
+}
+
+// describe does the same as Describe, but its errors name the file `shown` instead of `path`.
+// Install calls it with the path of a temporary copy, which would mean nothing to the person.
+func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Description, string, error) {
+	file := filepath.Base(path)
+	if _, _, ok := sdk.ParseFileName(file); !ok {
+		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
+	}
+	if err := runnable(path); err != nil {
+		return sdk.Description{}, "", c.problem(CodeNotTaken, shown, "", "may not run: %s", err).
+			WithHint(hintOurs)
+	}
+	dir, err := c.newRunDir()
+	if err != nil {
+		return sdk.Description{}, "", err
+	}
+	defer dir.remove()
+	img, err := newImage(path, dir.path)
+	if err != nil {
+		return sdk.Description{}, "", c.problem(CodeNotStarted, shown, "", "cannot be read: %s", err)
+	}
+	defer img.close()
+	d, err := c.describeImage(ctx, shown, img)
+	return d, img.sha256, err
+}
+
+func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (sdk.Description, error) {
+	file := filepath.Base(path)
+	allowed := c.Limits.withDefaults().Describe
+	ctx, cancel := context.WithTimeout(ctx, allowed)
+	defer cancel()
+	cmd := exec.Command(img.path)
+	cmd.Args = []string{file, "describe"}
+	cmd.Dir, cmd.Env = "/", pluginEnv()
+	p, err := newProcess(file, cmd)
+	if err != nil {
+		return sdk.Description{}, err
+	}
+	if err := p.Start(ctx); err != nil {
+		return sdk.Description{}, c.problem(CodeNotStarted, path, "", "cannot be started: %s", err).
+			WithHint("check that the file was built for this system")
+	}
+	words := &tail{max: 8 << 10}
+	drained := make(chan struct{})
+	go func() { // this goroutine ends when process.wait closes the pipe, after the plugin has exited
+		defer close(drained)
+		_, _ = io.Copy(words, p.Stderr())
+	}()
+	out := make(chan []byte, 1)
+	go func() { // this goroutine ends when the pipe closes, like the goroutine above
+		b, _ := io.ReadAll(io.LimitReader(p.Stdout(), sdk.MaxDescription+1))
+		out <- b
+	}()
+	var text []byte
+	select {
+	case <-p.exited:
+		text = <-out
+	case text = <-out:
+		if len(text) <= sdk.MaxDescription {
+			p.await(ctx)
+		}
+	case <-ctx.Done():
+	}
+	late := ctx.Err() != nil
+	_ = p.Kill(ctx)
+	<-p.exited
+	<-drained
+	switch {
+	case late:
+		return sdk.Description{}, c.problem(CodeSlow, path, "", "did not print its description within %s", allowed).
+			WithHint("check that the file is a fleet plugin")
+	case p.state != nil && len(text) <= sdk.MaxDescription:
+		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), lastWords(words.String())).
+			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
+	}
+	d, err := sdk.ParseDescription(bytes.TrimSpace(text))
+	if err == nil && d.FileName() != file {
+		err = fmt.Errorf("it describes a different plugin, %s", d.FileName())
+	}
+	if err != nil {
+		return sdk.Description{}, c.problem(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).
+			WithHint("check that the file is a fleet plugin")
+	}
+	return d, nil
+}
+
+// await waits for the process to exit.
+func (p *process) await(ctx context.Context) {
+	select {
+	case <-p.exited:
+	case <-ctx.Done():
+	}
+}
+
+// Install copies a vendor's plugin to the person's plugin directory and adds the copy to the lock file. It
+// refuses a plugin that has the same name as one of fleet's own.
+func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
+	if c.InstallDir == "" || c.PersonLock == "" {
+		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
+	}
+	file := filepath.Base(path)
+	if _, _, ok := sdk.ParseFileName(file); !ok {
+		return PluginDoc{}, fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
+	}
+	found, _, err := c.Discover()
+	if err != nil {
+		return PluginDoc{}, err
+	}
+	if slices.ContainsFunc(found, func(f Found) bool { return f.Own && filepath.Base(f.Path) == file }) {
+		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has its own plugin with this name", file)
+	}
+	if err := c.makeDir(c.InstallDir); err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
+	}
+	if err := os.MkdirAll(filepath.Dir(c.PersonLock), 0o700); err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
+	}
+	// Everything below uses the copy, because the original can change at any time.
+	b, err := readBounded(path)
+	if err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot read %s: %w", path, err)
+	}
+	staged, err := os.MkdirTemp(c.InstallDir, ".new-")
+	if err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
+	}
+	defer os.RemoveAll(staged)
+	tmp := filepath.Join(staged, file)
+	if err := durable.WriteFile(tmp, b, 0o755); err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)
+	}
+	d, sum, err := c.describe(ctx, tmp, path)
+	if err != nil {
+		return PluginDoc{}, err
+	}
+	if code, why, hint := c.speaks(d); code != "" {
+		return PluginDoc{}, c.problem(code, path, d.Version, "may not run: %s", why).WithHint("%s", hint)
+	}
+	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
+	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
+	entry := lock.Entry{File: file, SHA256: sum, Description: d}
+	if err := c.changeLock(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
+		return PluginDoc{}, err
+	}
+	dst := filepath.Join(c.InstallDir, file)
+	if err := durable.Rename(tmp, dst); err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
+	}
+	return Found{Kind: d.Kind, Name: d.Name, Path: dst, State: StateTaken, Entry: entry}.doc(), nil
+}
+
+func readBounded(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	st, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
+		return nil, fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
+	}
+	return io.ReadAll(io.LimitReader(f, maxPlugin))
+}
+
+// Remove deletes a vendor's plugin from the person's plugin directory and from plugins.lock. It accepts the
+// same names as Lookup.
+func (c *Catalog) Remove(what string) error {
+	l, err := c.personLock()
+	if err != nil {
+		return err
+	}
+	var files []string
+	for _, e := range l.Plugins {
+		files = append(files, e.File)
+	}
+	entries, _ := os.ReadDir(c.InstallDir) // ignore errors: the lock may list the plugin even if the directory is gone
+	own, _ := lock.Read(filepath.Join(c.InstallDir, lock.FileName))
+	for _, e := range entries {
+		if _, firstParty := own.Get(e.Name()); !firstParty && !slices.Contains(files, e.Name()) {
+			files = append(files, e.Name())
+		}
+	}
+	files = slices.DeleteFunc(files, func(file string) bool { return !isCalled(file, what) })
+	if len(files) > 1 {
+		return ambiguous(what, len(files), files[0])
+	}
+	if len(files) == 0 || c.InstallDir == "" {
+		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == SystemDir {
+			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
+		}
+		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
+			WithHint("fleet plugin ls lists the plugins; fleet's own plugins cannot be removed")
+	}
+	file := files[0]
+	if err := durable.Remove(filepath.Join(c.InstallDir, file)); err != nil {
+		return fmt.Errorf("cannot remove the plugin: %w", err)
+	}
+	return c.changeLock(func(l lock.Lock) lock.Lock { return l.Without(file) })
+}
+
+// changeLock changes the person's plugins.lock. It holds a file lock, so that two processes
+// cannot overwrite each other's change.
+func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
+	guard := c.PersonLock + ".lock"
+	if c.public {
+		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
+	}
+	unlock, err := flock(guard, 10*time.Second)
+	if err != nil {
+		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
+	}
+	defer unlock()
+	l, err := c.personLock()
+	if err != nil {
+		return err
+	}
+	if l = change(l); c.public && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
+		defer os.Remove(c.InstallDir) // fails harmlessly if the directory is not empty, as during a concurrent Install
+		return durable.Remove(c.PersonLock)
+	}
+	if err := lock.Write(c.PersonLock, l); err != nil {
+		return fmt.Errorf("cannot write %s: %w", c.PersonLock, err)
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package plugin
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// longestBase limits the path length of Catalog.RunBase, in bytes. Socket paths under that directory must fit in
+// sun_path, which holds 103 bytes on darwin.
+const longestBase = 40
+
+// runDir is the directory for the sockets of one running plugin. The host process holds a
+// lock on the file runLock in this directory. If the file is not locked, the host process
+// has died.
+type runDir struct {
+	path string
+	held *os.File
+}
+
+const runLock = "host"
+
+// newRunDir creates a directory for the sockets of one plugin. It also removes the
+// directories that dead host processes have left behind.
+func (c *Catalog) newRunDir() (*runDir, error) {
+	path, err := c.makeRunDir()
+	if errors.Is(err, fs.ErrNotExist) { // another process has just removed the empty base directory
+		path, err = c.makeRunDir()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
+	}
+	// Lock the file under a temporary name, and then rename it to runLock. If it were created as runLock, another
+	// process could find it not yet locked and remove the directory.
+	making := filepath.Join(path, runLock+".new")
+	f, err := os.OpenFile(making, os.O_CREATE|os.O_RDWR, 0o600)
+	if err == nil {
+		if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
+			err = os.Rename(making, filepath.Join(path, runLock))
+		}
+		if err != nil {
+			f.Close()
+		}
+	}
+	if err != nil {
+		os.RemoveAll(path)
+		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
+	}
+	return &runDir{path: path, held: f}, nil
+}
+
+func (c *Catalog) makeRunDir() (string, error) {
+	base, err := c.runBase()
+	if errors.Is(err, errTaken) {
+		// Another account created the base directory first. Fall back to a run directory directly in /tmp,
+		// which remove() cleans up as usual.
+		return os.MkdirTemp("/tmp", sdk.RunDirPrefix)
+	}
+	if err != nil {
+		return "", err
+	}
+	sweepRunDirs(base)
+	return os.MkdirTemp(base, sdk.RunDirPrefix)
+}
+
+func (d *runDir) remove() error {
+	return errors.Join(os.RemoveAll(d.path), d.held.Close())
+}
+
+// FitsRunBase reports whether a path is short enough for Catalog.RunBase.
+func FitsRunBase(dir string) bool { return dir != "" && len(dir) <= longestBase }
+
+// runBase returns a private base directory with a short path, and creates it if
+// necessary.
+func (c *Catalog) runBase() (string, error) {
+	base := c.RunBase
+	if !FitsRunBase(base) {
+		base = filepath.Join("/tmp", "fleet-"+strconv.Itoa(os.Geteuid()))
+	}
+	if err := os.Mkdir(base, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", err
+	}
+	if err := onlyOursDir(base); err != nil {
+		return "", err
+	}
+	st, err := os.Lstat(base)
+	if err != nil {
+		return "", err
+	}
+	if !st.IsDir() || st.Mode().Perm()&0o077 != 0 {
+		return "", fmt.Errorf("%s is not a private directory", base)
+	}
+	return base, nil
+}
+
+// errTaken means that a directory belongs to another account.
+var errTaken = errors.New("belongs to another account")
+
+// onlyOursDir returns an error if the directory does not belong to this account. Unlike
+// onlyOurs, it does not accept root as the owner.
+func onlyOursDir(dir string) error {
+	st, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	if sys, ok := st.Sys().(*syscall.Stat_t); !ok || sys.Uid != uint32(os.Geteuid()) {
+		return fmt.Errorf("%s %w", dir, errTaken)
+	}
+	return nil
+}
+
+// sweepRunDirs removes the run directories whose host process has died. It skips directories that have no lock
+// file, because they are still being created.
+func sweepRunDirs(base string) {
+	entries, err := os.ReadDir(base)
+	if err != nil {
+		return // ignore the error: if base cannot be used, makeRunDir returns an error too
+	}
+	for _, e := range entries {
+		if !e.IsDir() || !strings.HasPrefix(e.Name(), sdk.RunDirPrefix) {
+			continue
+		}
+		dir := filepath.Join(base, e.Name())
+		f, err := os.OpenFile(filepath.Join(dir, runLock), os.O_RDWR, 0)
+		if err != nil {
+			continue
+		}
+		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
+			_ = os.RemoveAll(dir)
+		}
+		f.Close()
+	}
+}
