@@ -16,7 +16,7 @@ if [ -d /run/systemd/system ]; then
   { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then
-  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/install.md"
+  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/install.md"
 fi
 if [ ! -e /var/lib/fleet/plane.json ]; then
   echo "To create and start the plane, run as root:

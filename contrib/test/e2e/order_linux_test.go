@@ -120,11 +120,11 @@ func (w *world) followsOutput(h *lab.Host) {
 	}
 }
 
-// backsUpLaptop runs the commands of the example in docs/orders.md, which makes a backup of a machine
+// backsUpLaptop runs the commands of the example in docs/guides/orders.md, which makes a backup of a machine
 // named laptop.
 func (w *world) backsUpLaptop(h *lab.Host) {
 	w.t.Helper()
-	page, err := os.ReadFile("../../../docs/orders.md")
+	page, err := os.ReadFile("../../../docs/guides/orders.md")
 	if err != nil {
 		w.t.Fatal(err)
 	}

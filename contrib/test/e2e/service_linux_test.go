@@ -52,7 +52,7 @@ systemctl enable --now planed || { systemctl status planed; journalctl -u planed
 	return h
 }
 
-// TestPlaneWorksAsHardenedService runs the plane as docs/plane.md describes it. It uses
+// TestPlaneWorksAsHardenedService runs the plane as docs/guides/plane.md describes it. It uses
 // everything that the sandbox of the unit could break: a port below 1024, the metrics, an audit
 // sink outside its data directory, the watchdog, SIGHUP and a backup.
 func TestPlaneWorksAsHardenedService(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// The names that docs/start.md uses for the plane and the machine.
+// The names that docs/guides/start.md uses for the plane and the machine.
 const (
 	startPlane   = "fleet.example.org"
 	startMachine = "box.example.net"
@@ -44,7 +44,7 @@ func commands(page string) []string {
 	return lines
 }
 
-// TestStartPageWorks types the commands of docs/start.md in order, on a new plane and a new machine. The shell that
+// TestStartPageWorks types the commands of docs/guides/start.md in order, on a new plane and a new machine. The shell that
 // runs the commands sees replacements for /etc/hosts and for ssh's configuration, so that the host names on the page
 // lead to hosts of the lab.
 func TestStartPageWorks(t *testing.T) {
@@ -64,7 +64,7 @@ func TestStartPageWorks(t *testing.T) {
 	if out, err := h.Exec(ctx, "root", "sh", "-c", fmt.Sprintf("echo %s %s >>/etc/hosts", l.PlaneAddr(), startPlane)); err != nil {
 		t.Fatalf("cannot change /etc/hosts: %v: %s", err, out)
 	}
-	page, err := os.ReadFile("../../../docs/start.md")
+	page, err := os.ReadFile("../../../docs/guides/start.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,23 +9,23 @@ import (
 )
 
 func TestArchitecturePageListsEveryPackage(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/architecture.md")
+	b, err := os.ReadFile("../../../docs/internals/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, page, found := strings.Cut(string(b), "\n## Packages\n")
 	if !found {
-		t.Fatal("docs/architecture.md has no section Packages")
+		t.Fatal("docs/internals/architecture.md has no section Packages")
 	}
 	for _, p := range ours(t) {
 		name := strings.TrimPrefix(p.ImportPath, module)
 		if !strings.Contains(page, "`"+name+"`") {
-			t.Errorf("docs/architecture.md does not list %s", name)
+			t.Errorf("docs/internals/architecture.md does not list %s", name)
 		}
 	}
 	for _, m := range regexp.MustCompile("`((?:core|agentd|planed|plugins|transports|cmd|contrib)/[a-z0-9/-]+)`").FindAllStringSubmatch(page, -1) {
 		if st, err := os.Stat(filepath.Join("../../..", m[1])); err != nil || !st.IsDir() {
-			t.Errorf("docs/architecture.md lists %s, which does not exist", m[1])
+			t.Errorf("docs/internals/architecture.md lists %s, which does not exist", m[1])
 		}
 	}
 }
@@ -51,7 +51,7 @@ func anchors(page string) map[string]bool {
 }
 
 func TestDocsHaveNoBrokenLinks(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/*.md")
+	pages, err := filepath.Glob("../../../docs/*/*.md")
 	if err != nil || len(pages) < 10 {
 		t.Fatal(pages, err)
 	}
@@ -98,7 +98,7 @@ func TestReadmeShowsPicture(t *testing.T) {
 var cited = regexp.MustCompile(`\bR([0-9]{1,2})\b`)
 
 func TestCitedRulesExist(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/guarantees.md")
+	b, err := os.ReadFile("../../../docs/internals/guarantees.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestCitedRulesExist(t *testing.T) {
 				}
 				for _, m := range cited.FindAllStringSubmatch(comment, -1) {
 					if n++; !known["R"+m[1]] {
-						t.Errorf("%s cites %s, which docs/guarantees.md does not have", name, m[0])
+						t.Errorf("%s cites %s, which docs/internals/guarantees.md does not have", name, m[0])
 					}
 				}
 			}

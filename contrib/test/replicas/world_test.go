@@ -89,7 +89,7 @@ func read(path string) string {
 	return string(b)
 }
 
-// newWorld sets up a plane as docs/replicas.md describes.
+// newWorld sets up a plane as docs/guides/replicas.md describes.
 func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 	addr := must(port.Reserve())
 	w := &world{t: t, db: db, dir: must(os.MkdirTemp("", "fr")), url: "https://" + addr} // a short path, for the sockets

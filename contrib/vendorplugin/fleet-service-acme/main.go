@@ -1,5 +1,5 @@
 // Command fleet-service-acme runs fleet's agent as a systemd user service in Acme's slice.
-// It is a template for vendors: docs/plugins.md says how to copy, build and test it.
+// It is a template for vendors: docs/guides/plugins.md says how to copy, build and test it.
 package main
 
 import (
