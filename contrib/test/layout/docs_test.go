@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -50,13 +51,69 @@ func anchors(page string) map[string]bool {
 	return names
 }
 
-func TestDocsHaveNoBrokenLinks(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/*/*.md")
+// The paths of the manual, as seen from this package.
+const (
+	readmePage  = "../../../README.md"
+	manualDir   = "../../../docs"
+	indexPage   = manualDir + "/README.md"
+	figuresPage = manualDir + "/reference/figures.md"
+)
+
+// manualPages returns the paths of all pages in docs and its subfolders.
+func manualPages(t *testing.T) []string {
+	t.Helper()
+	var pages []string
+	err := filepath.WalkDir(manualDir, func(path string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(path) == ".md" {
+			pages = append(pages, path)
+		}
+		return err
+	})
 	if err != nil || len(pages) < 10 {
 		t.Fatal(pages, err)
 	}
+	return pages
+}
+
+func readPage(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestIndexLinksEveryPage(t *testing.T) {
+	linked := map[string]bool{indexPage: true}
+	for _, m := range link.FindAllStringSubmatch(readPage(t, indexPage), -1) {
+		linked[filepath.Join(manualDir, m[1])] = true
+	}
+	for _, page := range manualPages(t) {
+		if !linked[page] {
+			t.Errorf("%s has no link to %s", indexPage, page)
+		}
+	}
+}
+
+// hardware finds the names of processors. A page that names one reports a measurement.
+var hardware = regexp.MustCompile(`\b(AMD|EPYC|Ryzen|Intel|Xeon|Graviton\d*|Apple M\d)\b`)
+
+func TestOnlyPageOfFiguresNamesHardware(t *testing.T) {
+	if !hardware.MatchString(readPage(t, figuresPage)) {
+		t.Errorf("%s must name the hardware, with a word that matches %s", figuresPage, hardware)
+	}
+	for _, page := range append(manualPages(t), readmePage) {
+		name := hardware.FindString(readPage(t, page))
+		if name != "" && page != figuresPage {
+			t.Errorf("%s names the hardware %q: move the measurement to %s", page, name, figuresPage)
+		}
+	}
+}
+
+func TestDocsHaveNoBrokenLinks(t *testing.T) {
 	n := 0
-	for _, page := range append(pages, "../../../README.md") {
+	for _, page := range append(manualPages(t), readmePage) {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	build "fleet.example/fleet/contrib/test/programs"
 )
 
-// TestReleasedProgramsRefuseLogWithRemovedEntries checks what docs/guides/plane.md says about `planed
+// TestReleasedProgramsRefuseLogWithRemovedEntries checks what docs/guides/audit.md says about `planed
 // audit prune`: after it, the released fleet cannot verify the audit log, and the released
 // planed refuses to open the store.
 func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {

@@ -173,7 +173,7 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 	}
 }
 
-// OpenSSH verifies the signature as docs/guides/orders.md describes.
+// OpenSSH verifies the signature as docs/reference/orders.md describes.
 func TestOpenSSHVerifiesOrder(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("ssh-keygen is not installed")
