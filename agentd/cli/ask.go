@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/latch"
@@ -22,7 +20,7 @@ import (
 
 func idCommand() *command.Command {
 	return &command.Command{Name: "id", Summary: "print the machine ID, or the machine's address for orders",
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "audience", Usage: "print the address that fleet needs to encrypt orders for this machine"}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "audience", "print the address that fleet needs to encrypt orders for this machine")),
 		Run: inDirs(func(_ context.Context, c *command.Call, d place.Dirs) error {
 			machine := credential.Open(credential.Dir(d.Data)).Machine()
 			if machine == "" {
@@ -62,9 +60,9 @@ func tokenCommand() *command.Command {
 	return &command.Command{Name: "token", Args: "[revoke --all]", Summary: "print a new token for the agent's socket, or revoke all tokens",
 		Max: 1,
 		Flags: append(command.JSONFlags(false),
-			&ufcli.StringFlag{Name: "workspace", Usage: "create a token for workspace `W` only"},
-			command.DurationFlag("lifetime", "the token expires after `D` (default 12h)", 0),
-			&ufcli.BoolFlag{Name: "all", Usage: "with revoke: revoke all tokens"}),
+			command.String(nil, "workspace", "", "create a token for workspace `W` only"),
+			command.Duration(nil, "lifetime", 0, "the token expires after `D` (default 12h)"),
+			command.Bool(nil, "all", "with revoke: revoke all tokens")),
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			switch {
 			case c.Arg(0) == "revoke":
@@ -116,7 +114,7 @@ func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs) error {
 
 func bridgeCommand() *command.Command {
 	return &command.Command{Name: "bridge", Summary: "connect standard input and output to the agent's socket",
-		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "mint", Usage: "connect to the socket that creates tokens"}},
+		Flags: command.Flags{command.Bool(nil, "mint", "connect to the socket that creates tokens")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			name := place.AgentSocket
 			if c.Bool("mint") {

@@ -9,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/command"
@@ -28,9 +26,9 @@ func Main(args []string, std command.IO, version string) int {
 func App(version string) *command.App {
 	return &command.App{
 		Name: "agentd", Summary: "connect this machine to its plane, and let people run commands on it", Version: version, Examples: examples,
-		Flags: []ufcli.Flag{
-			&ufcli.StringFlag{Name: "data", Usage: "the agent's data `DIR`"},
-			&ufcli.StringFlag{Name: "runtime", Usage: "the `DIR` of the agent's sockets"},
+		Flags: command.Flags{
+			command.String(nil, "data", "", "the agent's data `DIR`"),
+			command.String(nil, "runtime", "", "the `DIR` of the agent's sockets"),
 		},
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),

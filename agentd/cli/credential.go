@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/place"
@@ -16,7 +14,7 @@ func credentialCommand() *command.Command {
 		Name: "install", Summary: "install a credential from standard input",
 		Help: "The input is a " + wire.SchemaCredential + " document. Installing the same credential again\n" +
 			"changes nothing. Without --replace, a credential that works is never replaced.",
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "replace", Usage: "replace a credential even if it works"}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "replace", "replace a credential even if it works")),
 		Run:   inDirs(installCredential),
 	}}}
 }

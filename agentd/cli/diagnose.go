@@ -4,8 +4,6 @@ import (
 	"context"
 	"path/filepath"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -28,9 +26,9 @@ func probe(ctx context.Context, c *command.Call, d place.Dirs) error {
 func logsCommand() *command.Command {
 	return &command.Command{Name: "logs", Summary: "show the log of the agent",
 		Help: "The command reads the log files, so it also works while the agent does not run.",
-		Flags: []ufcli.Flag{
-			&ufcli.BoolFlag{Name: "f", Aliases: []string{"follow"}, Usage: "keep printing new lines"},
-			&ufcli.IntFlag{Name: "n", Aliases: []string{"lines"}, Value: 100, Usage: "start with the last `N` lines"}},
+		Flags: command.Flags{
+			command.Bool(nil, "f", "keep printing new lines").Alias("follow"),
+			command.Int[int](nil, "n", 100, "start with the last `N` lines").Alias("lines")},
 		Run: inInstallation(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			if c.Int("n") < 0 {
 				return fault.Usagef("-n must be at least 0, not %d", c.Int("n"))

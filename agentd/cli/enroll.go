@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/mdp/qrterminal/v3"
-	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/agent"
@@ -51,15 +50,15 @@ The scope is system for root, and user for any other account. After an interrupt
 run the command again to finish. An admitted machine needs no second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
 		Flags: append(proxyflag.With(command.JSONFlags(true)),
-			&ufcli.StringFlag{Name: "plane", Usage: "the plane's `URL`"},
-			&ufcli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init"},
-			&ufcli.StringFlag{Name: "artifact-signers", Usage: "`FILE` with the public keys that verify artifacts"},
-			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"},
-			&ufcli.StringFlag{Name: "initial-signers", Usage: "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"},
-			&ufcli.StringFlag{Name: "gate-token-file", Usage: "private `FILE` with the gate token, if the plane requires one"},
-			&ufcli.StringFlag{Name: "service-manager", Usage: "`NAME` of the service manager plugin", Value: "auto"},
-			&ufcli.BoolFlag{Name: "replace", Usage: "enroll this machine even if it is admitted at another plane"},
-			&ufcli.BoolFlag{Name: "no-qr", Usage: "do not show a QR code of the URL"},
+			command.String(nil, "plane", "", "the plane's `URL`"),
+			command.String(nil, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
+			command.String(nil, "artifact-signers", "", "`FILE` with the public keys that verify artifacts"),
+			command.String(nil, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
+			command.String(nil, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
+			command.String(nil, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
+			command.String(nil, "service-manager", "auto", "`NAME` of the service manager plugin"),
+			command.Bool(nil, "replace", "enroll this machine even if it is admitted at another plane"),
+			command.Bool(nil, "no-qr", "do not show a QR code of the URL"),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version) }}
 }
@@ -366,7 +365,7 @@ func (e *enrolling) show(a wire.EnrollAnswer) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
 		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}
-	if e.Bool("jsonl") {
+	if e.JSONLines {
 		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
 	}
 	if command.IsTerminal(e.Stderr) && !e.Bool("no-qr") {

@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/place"
@@ -21,8 +19,8 @@ func loginCommand() *command.Command {
 	return &command.Command{Name: "login", Summary: "print a token for starting sessions with the environment of this login",
 		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
 which you run this command. fleet runs it once on each SSH connection.`,
-		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "keep", Usage: "print no token; store the environment for orders, as fleet install does"},
-			&ufcli.IntFlag{Name: "process", Usage: "use the variables with which the process `PID` started (Linux only)"}},
+		Flags: command.Flags{command.Bool(nil, "keep", "print no token; store the environment for orders, as fleet install does"),
+			command.Int[int](nil, "process", 0, "use the variables with which the process `PID` started (Linux only)")},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := dirs(ctx, c)
 			if err != nil {

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/installation"
@@ -31,7 +30,7 @@ func runCommand(version string) *command.Command {
 	return &command.Command{Name: "run", Summary: "run the agent in the foreground, as service managers do",
 		Help: "If a person has stopped the agent with `agentd stop`, this command exits at once with code 0.\n" +
 			"SIGTERM stops the agent. SIGHUP makes it read its credential files again.",
-		Flags: []ufcli.Flag{&ufcli.StringFlag{Name: "listen", Usage: "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)"}},
+		Flags: command.Flags{command.String(nil, "listen", "", "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
 		Run:   func(ctx context.Context, c *command.Call) error { return run(ctx, c, version) }}
 }
 

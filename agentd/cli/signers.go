@@ -6,8 +6,6 @@ import (
 	"io"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -22,7 +20,7 @@ func signersCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: inDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "orders-only", Usage: "the keys can sign orders, but not the plane's URL and trust roots"}},
+				Flags: command.Flags{command.Bool(nil, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots")},
 				Run:   inDirs(addSigners)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Run: inDirs(removeSigners)},
 		}}

@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/core/command"
@@ -88,8 +86,8 @@ func locked(data string) bool {
 
 func startCommand(version string) *command.Command {
 	return &command.Command{Name: "start", Summary: "start the agent",
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "unless-stopped", Usage: "do not start an agent that a person stopped"},
-			&ufcli.BoolFlag{Name: "adopt", Usage: "if this host replaces another one with the same home directory, take over that host's installation"}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "unless-stopped", "do not start an agent that a person stopped"),
+			command.Bool(nil, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			in := inDirs
 			if c.Bool("adopt") {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/logfile"
@@ -46,8 +45,8 @@ const (
 func overseeCommand() *command.Command {
 	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Hidden: true,
 		Summary: "wait until a new version has checked in, and return to the old one if it does not",
-		Flags: []ufcli.Flag{command.DurationFlag("within", "how `LONG` to wait", trialWithin),
-			&ufcli.IntFlag{Name: "process", Usage: "process `ID` of the agent, which is the parent of this process"}},
+		Flags: command.Flags{command.Duration(nil, "within", trialWithin, "how `LONG` to wait"),
+			command.Int[int](nil, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
 			o := &overseer{dirs: d, artifact: c.Arg(0), log: log, mint: newLocal(d.Runtime), agent: c.Int("process")}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	ufcli "github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/latch"
@@ -40,8 +39,8 @@ import (
 // order.
 const reportWithin = 5 * time.Minute
 
-func lostWorkFlag() ufcli.Flag {
-	return &ufcli.BoolFlag{Name: "accept-lost-work", Usage: "uninstall even if workspaces and running sessions are lost"}
+func lostWorkFlag() command.Flag {
+	return command.Bool(nil, "accept-lost-work", "uninstall even if workspaces and running sessions are lost")
 }
 
 // lostWork returns the argument that passes --accept-lost-work on to another program.
@@ -64,7 +63,7 @@ and is removed after that.`,
 
 func finishUninstallCommand() *command.Command {
 	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "finish an uninstall that an order started, once the plane has the order's result",
-		Flags: []ufcli.Flag{lostWorkFlag(), &ufcli.BoolFlag{Name: "undrain", Usage: "accept new sessions again if the uninstall fails"}},
+		Flags: command.Flags{lostWorkFlag(), command.Bool(nil, "undrain", "accept new sessions again if the uninstall fails")},
 		Run:   inInstallation(finishUninstall)}
 }
 

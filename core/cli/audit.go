@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
@@ -18,8 +16,8 @@ import (
 func auditCommand() *command.Command {
 	return &command.Command{Name: "audit", Group: groupAdmin, Summary: "show the plane's audit log, or verify it",
 		Flags: append(command.JSONFlags(true),
-			command.DurationFlag("since", "only entries that are newer than `D`, such as 24h", 0),
-			&ufcli.StringFlag{Name: "machine", Usage: "only entries about `MACHINE`; for a deleted machine, give its ID"}),
+			command.Duration(nil, "since", 0, "only entries that are newer than `D`, such as 24h"),
+			command.String(nil, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID")),
 		Run: auditList,
 		Verbs: []*command.Command{{Name: "verify", Summary: "verify the hash chain of the audit log",
 			Help: `fleet computes the whole chain again and compares it with the last entry that it
@@ -29,7 +27,7 @@ verified it up to these entries before, or never.
 
 A plane that was restored from a backup has lost its latest entries. If you know that
 this is the reason, --reset accepts the chain as it is now.`,
-			Flags: append(command.JSONFlags(true), &ufcli.BoolFlag{Name: "reset", Usage: "ignore the result of the previous verification"}),
+			Flags: append(command.JSONFlags(true), command.Bool(nil, "reset", "ignore the result of the previous verification")),
 			Run:   auditVerify}}}
 }
 

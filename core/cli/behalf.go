@@ -134,7 +134,7 @@ func unless(cmd *command.Command, flags ...string) *command.Command {
 				return errors.New("--" + flag + " is set")
 			}
 		}
-		for _, name := range append(c.StringSlice("env-file"), c.String("token-file")) {
+		for _, name := range append(c.StringSlice("env-file"), operator.GlobalsOf(c).TokenFile) {
 			if name != "" && !sameEverywhere(c.File(name)) {
 				return errors.New("only the client process can read " + name)
 			}

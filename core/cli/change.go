@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -55,9 +54,7 @@ than 100 machines in groups of up to 256, unless --parallel or --max-failed is s
 			remove := client.Delete
 			if len(machines) > deleteSingly && !c.Given("parallel") && c.Int("max-failed") == 0 {
 				remove = client.Deleter().Delete
-				if err := c.Set("parallel", strconv.Itoa(2*wire.MaxDeletions)); err != nil { // fill the next batch while the current one is being sent
-					return err
-				}
+				sel.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 			}
 			var deleted sync.Map
 			err = sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {

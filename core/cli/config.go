@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -17,7 +15,7 @@ import (
 
 func configCommand() *command.Command {
 	// "parallel" is the only configuration key that is not a global flag.
-	parallel := &ufcli.IntFlag{Name: "parallel", Value: fanout.DefaultParallel, Hidden: true}
+	parallel := command.Int[int](nil, "parallel", fanout.DefaultParallel, "").Hidden()
 	return &command.Command{Name: "config", Group: groupTools, Args: "[KEY]", Summary: "show each setting and where its value comes from", Max: 1,
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
 fleet help environment lists the keys and variables. This command does not contact the plane.`,

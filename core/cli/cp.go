@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -43,7 +41,7 @@ If the connection is lost, fleet connects again and continues. If you interrupt 
 a large file, the same command continues it later.`,
 		Min: 2, Max: -1,
 		Flags: append(append(command.JSONFlags(true), workspacePathFlag(),
-			&ufcli.BoolFlag{Name: "r", Aliases: []string{"recursive"}, Usage: "copy directories with all their contents"}), copySpec.Flags()...),
+			command.Bool(nil, "r", "copy directories with all their contents").Alias("recursive")), copySpec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, reach) }}
 }
 

@@ -47,7 +47,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				way := &cutCopy{reaches: x.reaches}
-				r := &copyRun{call: &command.Call{Context: flags(t), Stderr: command.NewText(io.Discard)}, show: &copyProgress{},
+				r := &copyRun{call: &command.Call{Stderr: command.NewText(io.Discard)}, show: &copyProgress{},
 					src: &copyPlace{machine: "box", copyAgent: copyAgent{target: way}}, dst: &copyPlace{path: t.TempDir()}}
 				_, err := r.attempts(t.Context())
 				if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || way.attempts != x.attempts {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/agentclient"
@@ -133,7 +132,7 @@ func agentDeed(reach Reach, cmd command.Command, does string, do func(context.Co
 
 func killCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "kill", Group: groupReach, Args: "MACHINE SESSION", Summary: "send a signal to a session", Min: 2, Max: 2,
-		Flags: append(command.JSONFlags(false), &ufcli.StringFlag{Name: "signal", Aliases: []string{"s"}, Value: "TERM", Usage: "`SIGNAL` to send, such as TERM or KILL"}),
+		Flags: append(command.JSONFlags(false), command.String(nil, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s")),
 		Help:  "TERM asks the command to end; KILL ends it. fleet sends the signal to the process group of the session. fleet sessions shows how the session ended.",
 		Run: func(ctx context.Context, c *command.Call) error {
 			sig := c.String("signal")

@@ -341,7 +341,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 		}
 		var out, errOut strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&errOut), Getenv: func(string) string { return "" }}
-		c.Context = flags(t, "jsonl")
+		c.JSONLines = true
 		err := watchMachines(ctx, c, listView{}, fetch)
 		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
 			t.Error(err, errOut.String())

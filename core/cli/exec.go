@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/agentclient"
@@ -46,13 +45,13 @@ With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instea
 it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
 		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(), FailureExit: fault.ExecFailure,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal; implies -i"},
-			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the command"},
+			command.Bool(nil, "t", "run the command in a terminal; implies -i"),
+			command.Bool(nil, "i", "pass standard input to the command"),
 			forwardAgentFlag(), workspaceFlag(), dirFlag(),
-			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
-			&ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage},
-			&ufcli.BoolFlag{Name: "detach", Usage: "print the session ID and do not wait"},
-			&ufcli.StringFlag{Name: quick.RejoinFlag, Hidden: true, Usage: "reattach at `SESSION@OFFSET` to a session that this command has already started"},
+			command.Strings(nil, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
+			command.Strings(nil, "env-file", envFileUsage).KeepSpace(),
+			command.Bool(nil, "detach", "print the session ID and do not wait"),
+			command.String(nil, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
 		), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			spec := spec
@@ -101,20 +100,20 @@ func checkExec(c *command.Call, many bool) error {
 		return fault.Usagef("-A and --detach exclude each other")
 	case many && c.Bool("t"):
 		return fault.Usagef("-t works with a single machine only")
-	case c.Bool("t") && c.Bool("jsonl"):
+	case c.Bool("t") && c.JSONLines:
 		return fault.Usagef("-t and --jsonl exclude each other")
-	case many && c.Bool("json") && !c.Bool("detach"):
+	case many && c.JSON && !c.Bool("detach"):
 		return fault.Usagef("--json cannot show the output of several machines").WithHint("use --jsonl to print the output while the commands run")
 	}
 	return checkPlace(c)
 }
 
-func workspaceFlag() ufcli.Flag {
-	return &ufcli.StringFlag{Name: "w", Aliases: []string{"workspace"}, Usage: "run in `WORKSPACE`"}
+func workspaceFlag() command.Flag {
+	return command.String(nil, "w", "", "run in `WORKSPACE`").Alias("workspace")
 }
 
-func dirFlag() ufcli.Flag {
-	return &ufcli.StringFlag{Name: "dir", Usage: "run in `DIR`, relative to the home directory or, with -w, to the workspace"}
+func dirFlag() command.Flag {
+	return command.String(nil, "dir", "", "run in `DIR`, relative to the home directory or, with -w, to the workspace")
 }
 
 // checkPlace checks -w and --dir.
@@ -246,7 +245,7 @@ func shellCommand(reach Reach) *command.Command {
 	return &command.Command{Name: "shell", Group: groupReach, Args: "MACHINE", Summary: "open a login shell on a machine",
 		Help: "To disconnect, press Enter and then type ~. (a tilde and a period). The shell keeps running, and you can return to it with fleet attach. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
 		Min:  1, Max: 1, FailureExit: fault.ExecFailure,
-		Flags: []ufcli.Flag{forwardAgentFlag(), workspaceFlag(), dirFlag()},
+		Flags: command.Flags{forwardAgentFlag(), workspaceFlag(), dirFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
 			terminal := command.IsTerminal(c.Stdin)
 			if err := checkPlace(c); err != nil {
@@ -280,9 +279,9 @@ until its output is read, so that no output is lost.
 On a terminal, or with -i, fleet passes input to the session, and Enter followed by ~. disconnects. An
 interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
 		Min: 2, Max: 2, FailureExit: fault.ExecFailure,
-		Flags: []ufcli.Flag{
-			&ufcli.Int64Flag{Name: "from", Usage: "start at output offset `N`; -1 shows only new output"},
-			&ufcli.BoolFlag{Name: "i", Usage: "pass standard input to the session"},
+		Flags: command.Flags{
+			command.Int[int64](nil, "from", 0, "start at output offset `N`; -1 shows only new output"),
+			command.Bool(nil, "i", "pass standard input to the session"),
 			forwardAgentFlag(),
 		},
 		Run: func(ctx context.Context, c *command.Call) error {

@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -21,7 +19,7 @@ import (
 )
 
 func fileCommand(reach Reach) *command.Command {
-	match := &ufcli.StringFlag{Name: "if-match", Usage: "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"}
+	match := command.String(nil, "if-match", "", "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file")
 	group := &command.Command{Name: "file", Group: groupReach, Summary: "read and write the files of a machine",
 		Help: "A relative path starts in the account's home directory, as does a path that begins with ~/. With -w, a relative path starts in the workspace. " +
 			"A file is written completely or not at " +
@@ -29,13 +27,13 @@ func fileCommand(reach Reach) *command.Command {
 		Sub: []*command.Command{
 			{Name: "ls", Args: "MACHINE:[PATH]", Summary: "list a directory, or show the attributes of a file", Min: 1, Max: 1,
 				Help:  "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
-				Flags: append(command.JSONFlags(true), &ufcli.BoolFlag{Name: "d", Aliases: []string{"directory"}, Usage: "show the attributes of a directory, not its entries"}),
+				Flags: append(command.JSONFlags(true), command.Bool(nil, "d", "show the attributes of a directory, not its entries").Alias("directory")),
 				Run:   onPath(reach, nil, fileLs)},
 			{Name: "cat", Args: "MACHINE:PATH", Summary: "print a file", Min: 1, Max: 1,
 				Help: "After a lost connection, fleet connects again and continues. It fails if the file changes while it is read.",
-				Flags: []ufcli.Flag{
-					&ufcli.Int64Flag{Name: "from", Usage: "start at byte `N`"},
-					&ufcli.Int64Flag{Name: "bytes", Value: -1, Usage: "print at most `N` bytes"},
+				Flags: command.Flags{
+					command.Int[int64](nil, "from", 0, "start at byte `N`"),
+					command.Int[int64](nil, "bytes", -1, "print at most `N` bytes"),
 				},
 				Run: onPath(reach, checkCat, fileCat)},
 			{Name: "write", Args: "MACHINE:PATH", Summary: "write standard input to a file", Min: 1, Max: 1,
@@ -43,12 +41,11 @@ func fileCommand(reach Reach) *command.Command {
 					"With --on-conflict merge-json, the input's top-level JSON keys are added to the file; a key that already exists gets the new value. If the input or the file " +
 					"is not a JSON object, nothing changes.",
 				Flags: append(command.JSONFlags(false),
-					&ufcli.StringFlag{Name: "mode", Usage: "set the octal `MODE`"},
-					command.ChoiceFlag("on-conflict", "`WHAT` to do if the file exists: replace, merge-json or fail", wire.ConflictReplace, nil,
-						wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail), match),
+					command.String(nil, "mode", "", "set the octal `MODE`"),
+					command.Choice(nil, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail", wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail), match),
 				Run: onPath(reach, checkWrite, fileWrite)},
 			{Name: "rm", Args: "MACHINE:PATH", Summary: "remove a file, a link or an empty directory", Min: 1, Max: 1,
-				Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "r", Aliases: []string{"recursive"}, Usage: "remove a directory with all its contents"}, match},
+				Flags: command.Flags{command.Bool(nil, "r", "remove a directory with all its contents").Alias("recursive"), match},
 				Run:   onPath(reach, checkMatch, fileRm)},
 			fileWatchCommand(reach),
 		}}
@@ -121,7 +118,7 @@ func fileLs(ctx context.Context, c *command.Call, m fanout.Machine, a *agentclie
 	}
 	all, sorted, memory := []wire.FileInfo{}, true, 0
 	err = a.List(ctx, path, func(i wire.FileInfo) error {
-		if c.Bool("jsonl") {
+		if c.JSONLines {
 			i.Schema = wire.SchemaFile
 			return c.Print(i)
 		}
@@ -130,20 +127,20 @@ func fileLs(ctx context.Context, c *command.Call, m fanout.Machine, a *agentclie
 		if len(all) > listAtMost || memory > listBytes {
 			return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
 		}
-		if c.Bool("json") || len(all) < sortAtMost && memory < sortBytes {
+		if c.JSON || len(all) < sortAtMost && memory < sortBytes {
 			return nil
 		}
 		held := all
 		all, sorted, memory = nil, false, 0
 		return printFiles(c, held)
 	})
-	if err != nil || c.Bool("jsonl") {
+	if err != nil || c.JSONLines {
 		return err
 	}
 	if sorted {
 		slices.SortFunc(all, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
-	if c.Bool("json") {
+	if c.JSON {
 		return c.Print(wire.Files{Schema: wire.SchemaFiles, Machine: m.ID, Path: i.Path, Files: all})
 	}
 	return printFiles(c, all)

@@ -20,8 +20,6 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/core/wire"
-
-	ufcli "github.com/urfave/cli/v2"
 )
 
 func forwardCommand(reach Reach) *command.Command {
@@ -53,8 +51,8 @@ of at least 32 characters and write it to the standard input of this command. Ea
 must then have the header "Authorization: Bearer TOKEN". All other requests, and all requests
 of browsers, are refused.`,
 		Min: 2, Max: -1, Flags: append(command.JSONFlags(false),
-			&ufcli.BoolFlag{Name: "reverse", Aliases: []string{"R"}, Usage: "listen on the machine, and connect to TARGET on this computer"},
-			&ufcli.StringFlag{Name: "session", Usage: "stop forwarding when `SESSION` on the machine ends"}),
+			command.Bool(nil, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
+			command.String(nil, "session", "", "stop forwarding when `SESSION` on the machine ends")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			var specs []forwardSpec
 			var reverse []reverseSpec

@@ -4,12 +4,11 @@ import (
 	"slices"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/proxy/proxyflag"
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // The commands in this file need SSH or plugins, so package host implements them. It matches each
@@ -37,8 +36,8 @@ invitations.
 
 The login session ends after 12 hours.`,
 		Flags: append(command.JSONFlags(false),
-			&ufcli.StringFlag{Name: "invite-file", Usage: "`FILE` with the invitation for this key, or - for standard input"},
-			&ufcli.StringFlag{Name: "key", Usage: keyUsage})}
+			command.String(nil, "invite-file", "", "`FILE` with the invitation for this key, or - for standard input"),
+			command.String(nil, "key", "", keyUsage))}
 }
 
 const keyUsage = "private key `FILE`, or the public half of a key that the ssh-agent holds"
@@ -51,38 +50,24 @@ key is confirmed. Exit code 9 means that a step failed; its remedy is shown.
 The host key of HOST need not be confirmed yet. The host key of a jump host must be,
 because fleet logs in there: pin it with fleet trust, or confirm it with --fingerprint
 HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host key.`,
-		Flags: append(append(append(command.JSONFlags(false), operator.SSHFlags()...), confirmFlags()...), scopeFlag())}
+		Flags: append(append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...), confirmFlags()...), scopeFlag())}
 }
 
-func scopeFlag() ufcli.Flag {
-	return &ufcli.StringFlag{Name: "scope", Usage: "`SCOPE` of the service: user or system"}
+func scopeFlag() command.Flag {
+	return command.String(nil, "scope", "", "`SCOPE` of the service: user or system")
 }
 
 // confirmFlags returns the flags that confirm host keys without a prompt.
-func confirmFlags() []ufcli.Flag {
-	return []ufcli.Flag{
-		&ufcli.StringSliceFlag{Name: "fingerprint", Usage: "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"},
-		command.ChoiceFlag("trust", "accept `EVIDENCE` as confirmation of a host key: known_hosts or cert-authority", "", nil, "known_hosts", "cert-authority"),
+func confirmFlags() command.Flags {
+	return command.Flags{
+		command.Strings(nil, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
+		command.Choice(nil, "trust", "", "accept `EVIDENCE` as confirmation of a host key: known_hosts or cert-authority", "known_hosts", "cert-authority"),
 	}
 }
 
 // withoutEffect hides flags from the help text. An earlier release accepted these flags and
 // ignored them, so they must not become errors.
-func withoutEffect(flags []ufcli.Flag) []ufcli.Flag {
-	for _, f := range flags {
-		switch f := f.(type) {
-		case *ufcli.StringFlag:
-			f.Hidden = true
-		case *ufcli.StringSliceFlag:
-			f.Hidden = true
-		case *ufcli.IntFlag:
-			f.Hidden = true
-		case *ufcli.GenericFlag:
-			f.Hidden = true
-		}
-	}
-	return flags
-}
+func withoutEffect(flags command.Flags) command.Flags { return flags.Hidden() }
 
 func trustCommand() *command.Command {
 	return &command.Command{Name: "trust", Group: groupMachine, Args: "HOST", Summary: "pin the host key of an SSH server", Min: 1, Max: 1,
@@ -101,18 +86,18 @@ Behind a ProxyCommand, fleet trust ls shows the host as "via ProxyCommand".
 fleet reads the known_hosts files of OpenSSH as evidence and never writes them. With
 --trust cert-authority, it pins the key in the host certificate, and does not check the
 certificate again.`,
-		Flags: append(append(command.JSONFlags(false), operator.SSHFlags()...), confirmFlags()...),
+		Flags: append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...), confirmFlags()...),
 		Verbs: []*command.Command{
 			{Name: "ls", Summary: "list the pinned host keys",
-				Flags: append(command.JSONFlags(false), withoutEffect(append(operator.SSHFlags(), confirmFlags()...))...)},
+				Flags: append(command.JSONFlags(false), withoutEffect(append(operator.SSHFlags(new(sshconfig.Flags)), confirmFlags()...))...)},
 			{Name: "rm", Args: "HOST", Summary: "remove the pin of a host", Min: 1, Max: 1,
 				Help:  "HOST is an SSH destination, or a host as fleet trust ls shows it.",
-				Flags: append(append(command.JSONFlags(false), operator.SSHFlags()...), withoutEffect(confirmFlags())...)},
+				Flags: append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...), withoutEffect(confirmFlags())...)},
 		}}
 }
 
 func installCommand() *command.Command {
-	flags := append(append(command.JSONFlags(true), operator.SSHFlags()...), confirmFlags()...)
+	flags := append(append(command.JSONFlags(true), operator.SSHFlags(new(sshconfig.Flags))...), confirmFlags()...)
 	return &command.Command{Name: "install", Group: groupMachine, Args: "HOST", Summary: "install the agent on a machine over SSH", Max: 1,
 		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify,
 credential, service, first-check, match. You can interrupt it and run it again at any
@@ -147,18 +132,18 @@ Without --json, the results are lines of text on a terminal and JSON Lines elsew
 A machine that is already admitted gets the name and the labels of its line. Its other
 labels stay.`,
 		Flags: append(proxyflag.With(flags),
-			&ufcli.StringFlag{Name: "name", Usage: machineNameUsage},
-			&ufcli.StringSliceFlag{Name: "label", Usage: machineLabelUsage},
+			command.String(nil, "name", "", machineNameUsage),
+			command.Strings(nil, "label", machineLabelUsage),
 			scopeFlag(),
-			&ufcli.StringFlag{Name: "service-manager", Usage: "service manager plugin `NAME`", Value: "auto"},
-			&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures the machine accepts"},
-			&ufcli.StringFlag{Name: "listen", Usage: "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"},
-			&ufcli.BoolFlag{Name: "replace", Usage: "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"},
-			&ufcli.BoolFlag{Name: "yes", Usage: "do not ask whether to replace a machine; replace it only if --replace is given"},
-			&ufcli.StringFlag{Name: "hosts", Usage: "install on every host in `FILE`, or - for standard input"},
-			&ufcli.IntFlag{Name: "parallel", Usage: "with --hosts, install on `N` hosts at once", Value: 16},
-			&ufcli.IntFlag{Name: "max-failed", Usage: "with --hosts, start no more installs after `N` failures; 0 means no limit"},
-			&ufcli.BoolFlag{Name: "dry-run", Usage: "with --hosts, only list the hosts, and the names and labels that would change"})}
+			command.String(nil, "service-manager", "auto", "service manager plugin `NAME`"),
+			command.String(nil, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
+			command.String(nil, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
+			command.Bool(nil, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
+			command.Bool(nil, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
+			command.String(nil, "hosts", "", "install on every host in `FILE`, or - for standard input"),
+			command.Int[int](nil, "parallel", 16, "with --hosts, install on `N` hosts at once"),
+			command.Int[int](nil, "max-failed", 0, "with --hosts, start no more installs after `N` failures; 0 means no limit"),
+			command.Bool(nil, "dry-run", "with --hosts, only list the hosts, and the names and labels that would change"))}
 }
 
 const (
@@ -172,9 +157,9 @@ func approveCommand() *command.Command {
 about itself. Nothing proves that report, so compare it with the machine that you
 expect. The machine will belong to you. Without a terminal, --yes is required.`,
 		Flags: append(command.JSONFlags(false),
-			&ufcli.StringFlag{Name: "name", Usage: machineNameUsage},
-			&ufcli.StringSliceFlag{Name: "label", Usage: machineLabelUsage},
-			&ufcli.BoolFlag{Name: "yes", Usage: "approve without a prompt"})}
+			command.String(nil, "name", "", machineNameUsage),
+			command.Strings(nil, "label", machineLabelUsage),
+			command.Bool(nil, "yes", "approve without a prompt"))}
 }
 
 func denyCommand() *command.Command {
@@ -199,8 +184,8 @@ with the current one. fleet update does.
 --updates notice only reports that a newer version exists, and --updates never turns
 automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
 		Flags: append(append(command.JSONFlags(true), UpdateSpec.Flags()...),
-			&ufcli.BoolFlag{Name: "wait", Usage: "wait until no session runs"},
-			command.DurationFlag("timeout", "with --wait, give up after `D`; 0 means no limit", 5*time.Minute))}
+			command.Bool(nil, "wait", "wait until no session runs"),
+			command.Duration(nil, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit"))}
 }
 
 func rollbackCommand() *command.Command {
@@ -223,15 +208,15 @@ with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes t
 workspaces with everything in them, including commits that were not pushed, and runs no
 cleanup scripts. It keeps the files of workspaces that were created with --root. The
 commands of running sessions continue, but nobody can reach them.`,
-		Flags: append(slices.Concat(command.JSONFlags(true), UninstallSpec.Flags(), operator.SSHFlags(), confirmFlags()), scopeFlag(),
-			&ufcli.BoolFlag{Name: "accept-lost-work", Usage: "uninstall even if workspaces and running sessions are lost"})}
+		Flags: append(slices.Concat(command.JSONFlags(true), UninstallSpec.Flags(), operator.SSHFlags(new(sshconfig.Flags)), confirmFlags()), scopeFlag(),
+			command.Bool(nil, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"))}
 }
 
 func hostLinkCommand() *command.Command {
 	return &command.Command{Name: "link", Args: "MACHINE HOST", Summary: "record the SSH destination of a machine", Min: 2, Max: 2,
 		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
 SSH authenticated, the pinned host key, and the plane's record for the agent there.`,
-		Flags: append(command.JSONFlags(false), operator.SSHFlags()...)}
+		Flags: append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...)}
 }
 
 func hostAudienceCommand() *command.Command {
@@ -254,9 +239,9 @@ PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the paths searched for plugins, and why each file was accepted or rejected", Flags: command.JSONFlags(false)},
 			{Name: "install", Args: "FILE", Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256", Min: 1, Max: 1,
-				Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "system", Usage: "install for all users of this computer; needs root"})},
+				Flags: append(command.JSONFlags(false), command.Bool(nil, "system", "install for all users of this computer; needs root"))},
 			{Name: "rm", Args: "PLUGIN", Summary: "remove a vendor's plugin", Min: 1, Max: 1,
-				Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "system", Usage: "remove a plugin that is installed for all users; needs root"}}},
+				Flags: command.Flags{command.Bool(nil, "system", "remove a plugin that is installed for all users; needs root")}},
 			{Name: "describe", Args: "PLUGIN|FILE", Summary: "show what a plugin reports about itself", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
 			{Name: "test", Args: "PLUGIN|FILE", Summary: "run the conformance suite on a plugin", Min: 1, Max: 1,
 				Help: `Without --host, the plugin runs against this computer and changes nothing. The exit
@@ -268,9 +253,9 @@ there. The test service has its own name and no credential, and it needs an arti
 the machine's platform. fleet removes everything at the end. A probe changes nothing. A
 transport plugin carries SSH to the machine in every way that it supports; fleet
 provides the jump hosts and proxy commands for that.`,
-				Flags: append(append(append(command.JSONFlags(false), operator.SSHFlags()...), confirmFlags()...),
-					&ufcli.StringFlag{Name: "host", Usage: "run against `HOST` over SSH"},
-					&ufcli.StringFlag{Name: "scope", Usage: "`SCOPE` of the test service: user or system"})},
+				Flags: append(append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...), confirmFlags()...),
+					command.String(nil, "host", "", "run against `HOST` over SSH"),
+					command.String(nil, "scope", "", "`SCOPE` of the test service: user or system"))},
 			{Name: "relay", Args: "HOST PORT", Summary: "connect standard input and output to a TCP address", Min: 2, Max: 2, Hidden: true},
 		}}
 }
@@ -281,12 +266,12 @@ func artifactCommand(version string) *command.Command {
 			{Name: "build", Args: "DIR", Summary: "pack the programs in DIR into a signed artifact", Min: 1, Max: 1,
 				Help: "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform.",
 				Flags: append(command.JSONFlags(false),
-					&ufcli.StringFlag{Name: "os", Usage: "`GOOS` of the programs: linux or darwin", Required: true},
-					&ufcli.StringFlag{Name: "arch", Usage: "`GOARCH` of the programs: amd64 or arm64", Required: true},
-					&ufcli.StringFlag{Name: "as", Usage: "`VERSION` of the artifact", Value: version},
-					&ufcli.StringFlag{Name: "out", Usage: "`DIR` to write to", Value: "artifacts"},
-					&ufcli.StringSliceFlag{Name: "with", Usage: "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"},
-					&ufcli.StringFlag{Name: "sign-key", Usage: "sign with the private key `FILE`", EnvVars: []string{"FLEET_SIGN_KEY"}, Required: true})},
+					command.String(nil, "os", "", "`GOOS` of the programs: linux or darwin").Required(),
+					command.String(nil, "arch", "", "`GOARCH` of the programs: amd64 or arm64").Required(),
+					command.String(nil, "as", version, "`VERSION` of the artifact"),
+					command.String(nil, "out", "artifacts", "`DIR` to write to"),
+					command.Strings(nil, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
+					command.String(nil, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required())},
 			{Name: "bundle", Summary: "write one file that enrolls or updates a machine without SSH",
 				Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
 keys. It contains no secret, and works for any number of machines. The command prints
@@ -296,10 +281,10 @@ Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.s
 machine shows a code for fleet approve. On an installed machine, agentd update
 fleet-join.sh updates the agent.`,
 				Flags: append(command.JSONFlags(false),
-					&ufcli.StringFlag{Name: "os", Usage: "`GOOS` of the machine: linux or darwin", Value: "linux"},
-					&ufcli.StringFlag{Name: "arch", Usage: "`GOARCH` of the machine: amd64 or arm64", Value: "amd64"},
-					&ufcli.StringFlag{Name: "out", Usage: "`FILE` to write", Value: "fleet-join.sh"},
-					&ufcli.StringFlag{Name: "signers", Usage: "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"})},
+					command.String(nil, "os", "linux", "`GOOS` of the machine: linux or darwin"),
+					command.String(nil, "arch", "amd64", "`GOARCH` of the machine: amd64 or arm64"),
+					command.String(nil, "out", "fleet-join.sh", "`FILE` to write"),
+					command.String(nil, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"))},
 			{Name: "verify", Args: "MANIFEST", Summary: "verify the signature and the archive of an artifact", Min: 1, Max: 1, Flags: command.JSONFlags(false)},
 			{Name: "trust", Args: "PUBLIC-KEY-FILE", Summary: "trust the artifacts that are signed with a key", Min: 1, Max: 1},
 		}}

@@ -53,7 +53,7 @@ func hostList(_ context.Context, c *command.Call) error {
 		return err
 	}
 	switch {
-	case c.Bool("jsonl"):
+	case c.JSONLines:
 		for _, l := range all {
 			line := struct {
 				Schema string `json:"schema"`
@@ -64,7 +64,7 @@ func hostList(_ context.Context, c *command.Call) error {
 			}
 		}
 		return nil
-	case c.Bool("json"):
+	case c.JSON:
 		return c.Print(linksDoc{wire.SchemaLinks, p.URL(), all})
 	}
 	if len(all) == 0 {

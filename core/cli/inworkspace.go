@@ -4,8 +4,6 @@ import (
 	"context"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -14,8 +12,8 @@ import (
 )
 
 // workspacePathFlag returns the -w flag for the commands that work on files.
-func workspacePathFlag() ufcli.Flag {
-	return &ufcli.StringFlag{Name: "w", Aliases: []string{"workspace"}, Usage: "treat paths on the machine as relative to `WORKSPACE`, unless they are absolute"}
+func workspacePathFlag() command.Flag {
+	return command.String(nil, "w", "", "treat paths on the machine as relative to `WORKSPACE`, unless they are absolute").Alias("workspace")
 }
 
 // checkWorkspaceFlag rejects an invalid or empty -w. Otherwise, an unset variable in a script would silently

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -83,8 +81,8 @@ draining after a restart or reboot.
 
 With --wait, the command returns when no session runs and no workspace is being created, prepared
 or removed. If --timeout ends first, the exit code is 8, and the machine keeps draining.`,
-		Flags: []ufcli.Flag{&ufcli.BoolFlag{Name: "wait", Usage: "wait until no session runs"},
-			command.DurationFlag("timeout", "with --wait, give up on a machine after `D`; 0 means no limit", 0)}},
+		Flags: command.Flags{command.Bool(nil, "wait", "wait until no session runs"),
+			command.Duration(nil, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit")}},
 		"drain", func(ctx context.Context, o *fanout.One, _ Target, a *agentclient.Client) (*wire.AgentStatus, error) {
 			s, err := a.Drain(ctx)
 			if err == nil && o.Bool("wait") {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"io"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -24,14 +22,14 @@ func agentLogsCommand(reach Reach) *command.Command {
 			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
 			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +
 			"For 24 hours, the machine's owner and the owners of the plane can read that log with --uploaded.",
-		Flags: append([]ufcli.Flag{
-			&ufcli.BoolFlag{Name: "f", Aliases: []string{"follow"}, Usage: "keep printing new lines"},
-			&ufcli.IntFlag{Name: "n", Aliases: []string{"lines"}, Value: 100, Usage: "start with the last `N` lines"},
-			&ufcli.BoolFlag{Name: "jsonl", Usage: "print JSON Lines"},
-			&ufcli.BoolFlag{Name: "request", Usage: "ask the machine to upload its log to the plane"},
-			&ufcli.BoolFlag{Name: "wait", Usage: "with --request, wait for the upload and print it"},
-			command.DurationFlag("timeout", "with --wait, give up on a machine after `D`; 0 means no limit", answerWait),
-			&ufcli.BoolFlag{Name: "uploaded", Usage: "print the log that the machine uploaded last"},
+		Flags: append(command.Flags{
+			command.Bool(nil, "f", "keep printing new lines").Alias("follow"),
+			command.Int[int](nil, "n", 100, "start with the last `N` lines").Alias("lines"),
+			command.Bool(nil, "jsonl", "print JSON Lines"),
+			command.Bool(nil, "request", "ask the machine to upload its log to the plane"),
+			command.Bool(nil, "wait", "with --request, wait for the upload and print it"),
+			command.Duration(nil, "timeout", answerWait, "with --wait, give up on a machine after `D`; 0 means no limit"),
+			command.Bool(nil, "uploaded", "print the log that the machine uploaded last"),
 		}, spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			if err := checkLogFlags(c); err != nil {
@@ -83,7 +81,7 @@ func checkLogFlags(c *command.Call) error {
 // logOutput returns the writer for the lines of a log. It escapes control characters, because the
 // log contains text from the plane and from plugins.
 func logOutput(o *fanout.One) io.Writer {
-	if o.Bool("jsonl") {
+	if o.JSONLines {
 		return o.Out
 	}
 	return printable.Lines(o.Out)

@@ -35,10 +35,10 @@ type longList[T any] struct {
 }
 
 func newLongList[T any](c *command.Call, table func([]T) *grid) *longList[T] {
-	l := &longList[T]{call: c, table: table, lines: c.Bool("jsonl")}
+	l := &longList[T]{call: c, table: table, lines: c.JSONLines}
 	l.enc = json.NewEncoder(&l.text)
 	l.enc.SetEscapeHTML(false)
-	if l.json = !l.lines && c.Bool("json"); l.json {
+	if l.json = !l.lines && c.JSON; l.json {
 		l.enc.SetIndent("    ", "  ")
 	}
 	return l

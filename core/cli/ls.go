@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -34,15 +32,15 @@ one that has been silent for the longest time.
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: append(append(command.JSONFlags(true), fanout.SelectFlags()...),
-			&ufcli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` of the table: wide adds more columns"},
-			&ufcli.StringFlag{Name: "sort", Value: "name", Usage: "sort by `KEY`: " + sortNames},
-			&ufcli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "keep the list up to date; with --jsonl, print each change"}),
+			command.String(nil, "output", "", "`FORMAT` of the table: wide adds more columns").Alias("o"),
+			command.String(nil, "sort", "name", "sort by `KEY`: "+sortNames),
+			command.Bool(nil, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			f, err := listFilter(c)
 			if err != nil {
 				return err
 			}
-			if c.Bool("watch") && c.Bool("json") {
+			if c.Bool("watch") && c.JSON {
 				return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
 			}
 			view, err := listViewOf(c)
@@ -159,7 +157,7 @@ func watchMachines(ctx context.Context, c *command.Call, view listView, fetch fu
 		return err
 	}
 	draw := watchLines(c, view)
-	if !c.Bool("jsonl") && command.IsTerminal(c.Stdout) && c.Getenv("TERM") != "dumb" {
+	if !c.JSONLines && command.IsTerminal(c.Stdout) && c.Getenv("TERM") != "dumb" {
 		draw = watchScreen(c, view)
 	}
 	lost := false
@@ -212,7 +210,7 @@ func watchLines(c *command.Call, view listView) func([]wire.Machine) error {
 			m.Schema = wire.SchemaMachine
 			still := m
 			still.LastCheck, still.LastCheckAgeS = nil, nil
-			if !view.wide && !c.Bool("jsonl") {
+			if !view.wide && !c.JSONLines {
 				still.Capacity, still.Readiness.At = nil, nil // these fields are not printed, so ignore changes to them
 			}
 			now[m.ID] = still
@@ -241,7 +239,7 @@ func watchLines(c *command.Call, view listView) func([]wire.Machine) error {
 }
 
 func printChange(c *command.Call, view listView, m wire.Machine) error {
-	if c.Bool("jsonl") {
+	if c.JSONLines {
 		return c.Print(m)
 	}
 	line := []string{shown(m.Name, m.ID), m.Presence, lifecycleWords(m.Lifecycle), m.Readiness.State}
@@ -253,7 +251,7 @@ func printChange(c *command.Call, view listView, m wire.Machine) error {
 }
 
 func printLeft(c *command.Call, m wire.Machine) error {
-	if c.Bool("jsonl") {
+	if c.JSONLines {
 		return c.Print(wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name})
 	}
 	_, err := c.Stdout.Printf("%s  is no longer in the list\n", shown(m.Name, m.ID))

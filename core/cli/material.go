@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -53,13 +51,13 @@ owner, or an owner's token with the scopes read and rotate.`,
 		}}
 }
 
-func materialFlags(more ...ufcli.Flag) []ufcli.Flag {
+func materialFlags(more ...command.Flag) command.Flags {
 	return append(append(command.JSONFlags(true), more...),
-		&ufcli.BoolFlag{Name: "status", Usage: "show the current or last rotation, and change nothing"},
-		&ufcli.BoolFlag{Name: "resume", Usage: "wait for the current rotation, and start no new one"},
-		&ufcli.BoolFlag{Name: "abort", Usage: "return to the previous version"},
-		&ufcli.StringSliceFlag{Name: "leave", Usage: "do not wait for `MACHINE`, an exact ID or name; more machines can follow as arguments"},
-		command.DurationFlag("timeout", "give up after `D`; 0 means no limit", rollWait))
+		command.Bool(nil, "status", "show the current or last rotation, and change nothing"),
+		command.Bool(nil, "resume", "wait for the current rotation, and start no new one"),
+		command.Bool(nil, "abort", "return to the previous version"),
+		command.Strings(nil, "leave", "do not wait for `MACHINE`, an exact ID or name; more machines can follow as arguments"),
+		command.Duration(nil, "timeout", rollWait, "give up after `D`; 0 means no limit"))
 }
 
 // mover implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
@@ -114,7 +112,7 @@ code is 3 if there are any.
 The drill never locks out a machine, so it can run from cron. A second drill joins one that
 is already running.`,
 			Flags: append(command.JSONFlags(true),
-				command.DurationFlag("timeout", "end the drill after `D` at the latest", 10*time.Minute)),
+				command.Duration(nil, "timeout", 10*time.Minute, "end the drill after `D` at the latest")),
 			Run: func(ctx context.Context, c *command.Call) error {
 				if c.Span("timeout") <= 0 {
 					return fault.Usagef("--timeout must be more than 0")
@@ -285,7 +283,7 @@ func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, 
 		if line := stepLine(r); line != told && r.State == wire.RotationRunning {
 			told = line
 			switch {
-			case c.Bool("jsonl"):
+			case c.JSONLines:
 				if err := c.Print(r); err != nil {
 					return r, err
 				}

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -74,17 +72,17 @@ With --wait, fleet waits until the command has ended. The exit code is then that
 command, or 255 if it did not run or fleet itself failed.`,
 		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(),
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.StringFlag{Name: "id", Usage: "`ID` of the order (default: a random one)"},
-			&ufcli.StringFlag{Name: "replaces", Usage: "cancel the waiting orders that were submitted with the same --replaces `KEY`"},
-			&ufcli.BoolFlag{Name: "alone", Usage: "run only while nothing else runs on the machine"},
+			command.String(nil, "id", "", "`ID` of the order (default: a random one)"),
+			command.String(nil, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`"),
+			command.Bool(nil, "alone", "run only while nothing else runs on the machine"),
 			workspaceFlag(), dirFlag(),
-			&ufcli.StringSliceFlag{Name: "env", KeepSpace: true, Usage: "set the environment variable `K=V`; may be given more than once"},
-			&ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage},
-			&ufcli.BoolFlag{Name: "i", Usage: "put standard input into the order"},
-			command.DurationFlag("timeout", "end the command after it has run for `D`", 0),
-			command.DurationFlag("expires", "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)", 0),
-			&ufcli.StringFlag{Name: "sign-key", Usage: keyUsage + " (default: your login key)"},
-			&ufcli.BoolFlag{Name: "wait", Usage: "wait until the command has ended"},
+			command.Strings(nil, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
+			command.Strings(nil, "env-file", envFileUsage).KeepSpace(),
+			command.Bool(nil, "i", "put standard input into the order"),
+			command.Duration(nil, "timeout", 0, "end the command after it has run for `D`"),
+			command.Duration(nil, "expires", 0, "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)"),
+			command.String(nil, "sign-key", "", keyUsage+" (default: your login key)"),
+			command.Bool(nil, "wait", "wait until the command has ended"),
 		), OrderSpec.Flags()...)}
 }
 

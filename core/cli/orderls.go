@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -23,11 +21,10 @@ all orders. The plane keeps an order for 30 days after it has ended.
 
 STATE names in parentheses what an order waits for, or why it did not run.`,
 		Flags: append(append(command.JSONFlags(true),
-			command.ChoiceFlag("state", "only orders in `STATE`", "", nil, wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone,
-				wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
-			&ufcli.StringFlag{Name: "machine", Usage: "only orders for `MACHINE`"},
-			&ufcli.StringFlag{Name: "submitter", Usage: "only orders that `PERSON` submitted"},
-			command.DurationFlag("since", "only orders that were submitted within the last `D`", 0)), fanout.SelectFlags()...),
+			command.Choice(nil, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
+			command.String(nil, "machine", "", "only orders for `MACHINE`"),
+			command.String(nil, "submitter", "", "only orders that `PERSON` submitted"),
+			command.Duration(nil, "since", 0, "only orders that were submitted within the last `D`")), fanout.SelectFlags()...),
 		Run: orderList}
 }
 
@@ -68,7 +65,7 @@ func orderList(ctx context.Context, c *command.Call) error {
 			return nil
 		}
 		o.Argv = p.Submitted(o.Machine, o.ID)
-		if c.Bool("jsonl") {
+		if c.JSONLines {
 			o.Schema = wire.SchemaOrder
 			return c.Print(o)
 		}
@@ -80,9 +77,9 @@ func orderList(ctx context.Context, c *command.Call) error {
 		return nil
 	})
 	switch {
-	case err != nil || c.Bool("jsonl"):
+	case err != nil || c.JSONLines:
 		return err
-	case c.Bool("json"):
+	case c.JSON:
 		return c.Print(list)
 	case len(list.Orders) == 0:
 		c.Notef("no orders")

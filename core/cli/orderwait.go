@@ -15,7 +15,7 @@ func orderWaitCommand() *command.Command {
 	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait until an order has ended", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
 		Help: `The exit code is that of the command, or 255 if the command did not run or fleet itself failed.
 An interrupt ends only this command. The order stays.`,
-		Flags: append(command.JSONFlags(false), command.DurationFlag("timeout", "give up after `D`; 0 means no limit", 0)),
+		Flags: append(command.JSONFlags(false), command.Duration(nil, "timeout", 0, "give up after `D`; 0 means no limit")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			return onOrder(ctx, c, func(_ *operator.Plane, client *planeclient.Client, o wire.OrderRecord) error {
 				argv := o.Argv

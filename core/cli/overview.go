@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -24,7 +22,7 @@ A silent machine is absent although its agent did not say that it stops.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
-		Flags: append(command.JSONFlags(false), &ufcli.BoolFlag{Name: "greet", Hidden: true}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "greet", "").Hidden()),
 		Run: func(ctx context.Context, c *command.Call) error {
 			if c.Bool("greet") {
 				return greet(ctx, c)

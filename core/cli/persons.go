@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -31,8 +29,8 @@ run planed recover-owner on the plane's host.`,
 		Sub: []*command.Command{
 			{Name: "add", Args: "NAME", Summary: "invite a person", Min: 1, Max: 1,
 				Help: "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can change a member to an owner.",
-				Flags: []ufcli.Flag{&ufcli.StringFlag{Name: "role", Usage: "`ROLE`: member or owner", Value: "member"},
-					command.DurationFlag("expires", "the invitation expires after `D`", 0), outFlag()},
+				Flags: command.Flags{command.String(nil, "role", "member", "`ROLE`: member or owner"),
+					command.Duration(nil, "expires", 0, "the invitation expires after `D`"), outFlag()},
 				Run: personAdd},
 			{Name: "ls", Summary: "list persons and open invitations", Flags: command.JSONFlags(false), Run: personList},
 			{Name: "show", Args: "NAME", Summary: "show the keys, sessions, tokens and machines of a person", Min: 1, Max: 1, Flags: command.JSONFlags(false), Run: personShow},
@@ -342,8 +340,8 @@ func transferCommand() *command.Command {
 replaces them with fleet signers. A member can transfer their own machines, and an owner
 can transfer all machines. The plane cancels orders that wait for a machine, unless you add
 --keep-orders.`,
-		Flags: append(append(command.JSONFlags(true), &ufcli.StringFlag{Name: "to", Usage: "`PERSON` who becomes the owner"},
-			&ufcli.BoolFlag{Name: "keep-orders", Usage: "do not cancel the waiting orders of the machines"}), spec.Flags()...),
+		Flags: append(append(command.JSONFlags(true), command.String(nil, "to", "", "`PERSON` who becomes the owner"),
+			command.Bool(nil, "keep-orders", "do not cancel the waiting orders of the machines")), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
 			if err != nil {

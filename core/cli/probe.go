@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -24,8 +22,8 @@ even if the machine is blocked. fleet wait --for ready fails in that case.
 fleet reaches the machine over SSH. Without a link, or with --request, fleet asks through the plane
 and waits for the machine's next checks.`,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.BoolFlag{Name: "request", Usage: "ask through the plane, even if the machine has a link"},
-			command.DurationFlag("timeout", "give up on a machine after `D`; 0 means no limit", answerWait)), spec.Flags()...),
+			command.Bool(nil, "request", "ask through the plane, even if the machine has a link"),
+			command.Duration(nil, "timeout", answerWait, "give up on a machine after `D`; 0 means no limit")), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
 			if err != nil {

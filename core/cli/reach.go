@@ -121,13 +121,13 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	}
 	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv),
 		hello: mux.Hello{Key: key, Host: l.Host, Plane: p.URL(), Machine: l.Machine, DataDir: l.DataDir, Runtime: l.Runtime,
-			Updates: c.String("updates"), Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
+			Updates: operator.GlobalsOf(c).Updates, Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
 }
 
 // sayConfigured explains the SSH configuration if -v is set: where it comes from, and which settings fleet
 // ignores.
 func sayConfigured(c *command.Call, route *sshconfig.Chain) {
-	if !c.Bool("verbose") {
+	if !operator.GlobalsOf(c).Verbose {
 		return
 	}
 	for _, hop := range route.Hops() {

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -46,10 +44,10 @@ The status of a result is one of these:
 With --wait, the exit code is 8 if --timeout ends first. A token needs the scopes read and
 rotate.`,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.StringFlag{Name: "kind", Usage: "change the credential to `KIND`: bearer or mtls"},
-			command.DurationFlag("older-than", "only credentials that are at least `D` old", 0),
-			&ufcli.BoolFlag{Name: "wait", Usage: "wait until the machines have rotated"},
-			command.DurationFlag("timeout", "with --wait, give up after `D`; 0 means no limit", rotateWait)), spec.Flags()...),
+			command.String(nil, "kind", "", "change the credential to `KIND`: bearer or mtls"),
+			command.Duration(nil, "older-than", 0, "only credentials that are at least `D` old"),
+			command.Bool(nil, "wait", "wait until the machines have rotated"),
+			command.Duration(nil, "timeout", rotateWait, "with --wait, give up after `D`; 0 means no limit")), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			if c.IsSet("timeout") && !c.Bool("wait") {
 				return fault.Usagef("--timeout needs --wait")

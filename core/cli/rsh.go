@@ -4,27 +4,26 @@ import (
 	"context"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
 )
 
 func rshCommand(reach Reach) *command.Command {
-	flags := []ufcli.Flag{
-		&ufcli.StringFlag{Name: "l", Usage: "fail unless the machine's account is `USER`"},
-		&ufcli.BoolFlag{Name: "n", Usage: "do not read standard input"},
-		&ufcli.BoolFlag{Name: "t", Usage: "run the command in a terminal"},
-		&ufcli.BoolFlag{Name: "T", Usage: "never use a terminal"},
-		&ufcli.StringSliceFlag{Name: "o", Usage: "`OPTION` of ssh; only User and SendEnv have an effect"},
-		&ufcli.BoolFlag{Name: "G", Usage: "only check the arguments; git uses this flag to recognize ssh"},
+	flags := command.Flags{
+		command.String(nil, "l", "", "fail unless the machine's account is `USER`"),
+		command.Bool(nil, "n", "do not read standard input"),
+		command.Bool(nil, "t", "run the command in a terminal"),
+		command.Bool(nil, "T", "never use a terminal"),
+		command.Strings(nil, "o", "`OPTION` of ssh; only User and SendEnv have an effect"),
+		command.Bool(nil, "G", "only check the arguments; git uses this flag to recognize ssh"),
 		forwardAgentFlag(), workspaceFlag(),
 	}
 	for _, name := range []string{"4", "6", "C", "q", "x"} {
-		flags = append(flags, &ufcli.BoolFlag{Name: name, Hidden: true})
+		flags = append(flags, command.Bool(nil, name, "").Hidden())
 	}
 	return &command.Command{Name: "rsh", Group: groupReach, Args: "[USER@]MACHINE [CMD…]", Summary: "run a command as ssh does, for rsync and git",
 		Help: `fleet joins the words of CMD with spaces, and the account's shell runs that line. The command
@@ -96,7 +95,7 @@ func rshRequest(c *command.Call) (req wire.SessionRequest, users []string) {
 					req.Env[name] = value
 				}
 			}
-		case c.Bool("verbose"):
+		case operator.GlobalsOf(c).Verbose:
 			c.Notef("ignored: -o %s", option)
 		}
 	}

@@ -81,7 +81,7 @@ func whoamiCommand() *command.Command {
 func logoutCommand() *command.Command {
 	return &command.Command{Name: "logout", Group: groupSession, Summary: "log out of the plane",
 		Run: func(ctx context.Context, c *command.Call) error {
-			if c.String("token-file") != "" {
+			if operator.GlobalsOf(c).TokenFile != "" {
 				return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
 			}
 			p, err := operator.CurrentPlane(c)

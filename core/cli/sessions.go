@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -26,14 +24,14 @@ and --json get the whole command.
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.BoolFlag{Name: "running", Usage: "leave out the sessions that have ended"},
-			&ufcli.BoolFlag{Name: "watch", Usage: "keep running and print changes"}), spec.Flags()...),
+			command.Bool(nil, "running", "leave out the sessions that have ended"),
+			command.Bool(nil, "watch", "keep running and print changes")), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			sel, err := spec.Parse(c)
 			if err != nil {
 				return err
 			}
-			if c.Bool("watch") && c.Bool("json") {
+			if c.Bool("watch") && c.JSON {
 				return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
 			}
 			machines, err := sel.Machines(ctx, c, reach.Find)
@@ -61,7 +59,7 @@ func sessions(ctx context.Context, o *fanout.One, t Target, a *agentclient.Clien
 	if o.Bool("running") {
 		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
 	}
-	if o.Bool("jsonl") {
+	if o.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
 			if err := o.Print(s); err != nil {

@@ -23,7 +23,7 @@ import (
 // signing configures the client to sign permission changes with the SSH key that the person logged in with.
 // fleet-host creates the signatures.
 func signing(c *command.Call, p *operator.Plane, client *planeclient.Client) {
-	if c.String("token-file") != "" {
+	if operator.GlobalsOf(c).TokenFile != "" {
 		return // an automation token may belong to somebody else, so do not sign with the login key
 	}
 	client.SignWith(func(ctx context.Context, nonce string, change wire.Change, touch bool) (string, error) {

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -35,9 +33,9 @@ old URL leads to the plane.
 --abort signs the old URL again. After the rotation, other people must log in at the new URL.
 If --timeout ends first, the exit code is 8.`,
 		Flags: materialFlags(
-			&ufcli.StringFlag{Name: "to", Usage: "new `URL`, https://HOST[:PORT]"},
+			command.String(nil, "to", "", "new `URL`, https://HOST[:PORT]"),
 			alsoFlag(),
-			&ufcli.StringFlag{Name: "key", Usage: keyUsage + " (default: your login key)"}),
+			command.String(nil, "key", "", keyUsage+" (default: your login key)")),
 		Run: func(ctx context.Context, c *command.Call) error { return rotateSigned(ctx, c, wire.MaterialURL) }}
 }
 
@@ -56,9 +54,9 @@ old root. A machine that was offline returns by itself until the next planed ca 
 --abort signs the old root again. After the rotation, other people must log in again with the
 new pin. If --timeout ends first, the exit code is 8.`,
 		Flags: materialFlags(
-			&ufcli.StringFlag{Name: "to", Usage: "`PIN` of the new root, sha256:HEX, or a file with its certificate"},
+			command.String(nil, "to", "", "`PIN` of the new root, sha256:HEX, or a file with its certificate"),
 			alsoFlag(),
-			&ufcli.StringFlag{Name: "key", Usage: keyUsage + " (default: your login key)"}),
+			command.String(nil, "key", "", keyUsage+" (default: your login key)")),
 		Run: func(ctx context.Context, c *command.Call) error { return rotateSigned(ctx, c, wire.MaterialTrust) }}
 }
 

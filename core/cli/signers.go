@@ -3,8 +3,6 @@ package cli
 import (
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
@@ -14,7 +12,7 @@ import (
 var SignersSpec = fanout.Spec{Does: "read or change its signers", Several: true, Linked: true}
 
 func signersCommand() *command.Command {
-	flags := func(more ...ufcli.Flag) []ufcli.Flag {
+	flags := func(more ...command.Flag) command.Flags {
 		return append(append(command.JSONFlags(true), more...), SignersSpec.Flags()...)
 	}
 	return &command.Command{Name: "signers", Group: groupOrders, Summary: "manage the SSH keys that may sign orders for machines",
@@ -24,11 +22,11 @@ or root certificate of the plane (fleet rotate url, fleet rotate ca), unless it 
 		Sub: []*command.Command{
 			{Name: "ls", Args: "MACHINE…|SELECTOR", Summary: "list the signers of machines", Max: -1, Flags: flags()},
 			{Name: "add", Args: "MACHINE…|SELECTOR", Summary: "add your login key, or the keys in a file", Max: -1,
-				Flags: flags(&ufcli.StringFlag{Name: "key", Usage: "public keys in `FILE`, one per line, or - for standard input"},
-					&ufcli.BoolFlag{Name: "orders-only", Usage: "let the keys sign orders, but not a new URL or root certificate of the plane"}),
+				Flags: flags(command.String(nil, "key", "", "public keys in `FILE`, one per line, or - for standard input"),
+					command.Bool(nil, "orders-only", "let the keys sign orders, but not a new URL or root certificate of the plane")),
 				Help: "Use --orders-only for the key of a script or a CI system."},
 			{Name: "rm", Args: "MACHINE…|SELECTOR --key FINGERPRINT", Summary: "remove a signer from machines", Max: -1,
-				Flags: flags(&ufcli.StringSliceFlag{Name: "key", Usage: "`FINGERPRINT` of the key, SHA256:…; may be given more than once"}),
+				Flags: flags(command.Strings(nil, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")),
 				Help:  "Orders that the key signed are refused from now on, including those that are already waiting."},
 		}}
 }

@@ -5,10 +5,9 @@ import (
 	"context"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 func sshConfigCommand() *command.Command {
@@ -20,8 +19,8 @@ have several values are lists.
 
 The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
 that fleet ignores on standard error.`,
-		Flags: append(append(command.JSONFlags(false), operator.SSHFlags()...),
-			&cli.StringFlag{Name: "l", Usage: "log in as `USER`"}),
+		Flags: append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...),
+			command.String(nil, "l", "", "log in as `USER`")),
 		Run: sshConfig,
 	}
 }
@@ -40,7 +39,7 @@ func sshConfig(ctx context.Context, c *command.Call) error {
 	for _, w := range conf.Warnings() {
 		c.Notef("ssh: %s", w)
 	}
-	if c.Bool("verbose") {
+	if operator.GlobalsOf(c).Verbose {
 		c.Notef("%s", conf.Origin())
 		for _, l := range conf.NotHonoured() {
 			c.Notef("ignored: %s %s", l.Keyword, l.Value)

@@ -7,17 +7,14 @@ import (
 	"net"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
-func forwardAgentFlag() ufcli.Flag {
-	return &ufcli.BoolFlag{Name: "forward-agent", Aliases: []string{"A"},
-		Usage: "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)"}
+func forwardAgentFlag() command.Flag {
+	return command.Bool(nil, "forward-agent", "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)").Alias("A")
 }
 
 // sshOptions returns the session options from a machine's SSH configuration.

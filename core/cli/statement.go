@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -22,8 +20,8 @@ import (
 // harmful after the compromise has ended. The plane supplies two parts of a statement: the version, and the
 // plane URLs that the statement applies to. fleet therefore checks both before signing.
 
-func alsoFlag() ufcli.Flag {
-	return &ufcli.StringSliceFlag{Name: "also", Usage: "confirm that `URL` also belongs to this plane; may be given more than once"}
+func alsoFlag() command.Flag {
+	return command.Strings(nil, "also", "confirm that `URL` also belongs to this plane; may be given more than once")
 }
 
 // also returns the normalized URLs from the --also flags.

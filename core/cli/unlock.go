@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
@@ -22,8 +20,8 @@ person is unlocked. --keep names keys that stay nevertheless.
 --since also works for a person who is not locked. It then also ends the tokens that were
 created after that time, and their open invitations.`,
 		Flags: append(command.JSONFlags(false),
-			&ufcli.StringFlag{Name: "since", Usage: "remove the keys that were added since `TIME`: 2d, or 2026-01-31T08:00:00Z"},
-			&ufcli.StringSliceFlag{Name: "keep", Usage: "with --since, keep the key with this `FINGERPRINT`; may be given more than once"}),
+			command.String(nil, "since", "", "remove the keys that were added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Strings(nil, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once")),
 		Run: personUnlock}
 }
 

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -26,8 +24,8 @@ evaluated once, at the start. If --timeout ends first, the exit code is 8.
 With --for ready, fleet asks a blocked machine to run its probes again, if you manage that machine.
 After a restart or an update, only the new agent's probes count.`,
 		Flags: append(append(command.JSONFlags(true),
-			&ufcli.StringFlag{Name: "for", Usage: "`STATE`: present, ready, stopped or absent", Value: wire.Present},
-			command.DurationFlag("timeout", "give up after `D`; 0 means no limit", 0)), spec.Flags()...),
+			command.String(nil, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
+			command.Duration(nil, "timeout", 0, "give up after `D`; 0 means no limit")), spec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error {
 			test, ok := waitTests[c.String("for")]
 			if !ok {

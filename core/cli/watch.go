@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"syscall"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
@@ -32,11 +30,11 @@ After a lost connection, fleet connects again. The agent keeps the changes for t
 Each directory uses one of the watches of the account (fs.inotify.max_user_watches). The
 kernel does not report changes through a memory mapping, or changes that another computer
 makes on a shared file system.`,
-		Flags: []ufcli.Flag{
-			&ufcli.BoolFlag{Name: "jsonl", Aliases: []string{"json"}, Usage: "print JSON Lines, one for each change"},
-			&ufcli.BoolFlag{Name: "initial", Usage: "first print the existing files"},
-			&ufcli.BoolFlag{Name: "shallow", Usage: "do not watch subdirectories"},
-			&ufcli.StringFlag{Name: "from", Usage: "continue after the event with this `TOKEN`"}},
+		Flags: command.Flags{
+			command.Bool(nil, "jsonl", "print JSON Lines, one for each change").Alias("json"),
+			command.Bool(nil, "initial", "first print the existing files"),
+			command.Bool(nil, "shallow", "do not watch subdirectories"),
+			command.String(nil, "from", "", "continue after the event with this `TOKEN`")},
 		Run: onPath(reach, nil, fileWatch)}
 }
 
@@ -44,7 +42,7 @@ func fileWatch(ctx context.Context, c *command.Call, m fanout.Machine, a *agentc
 	note := func(text string) { c.Notef("fleet: %s: %s", shown(m.Name, m.ID), text) }
 	err := a.Watch(ctx, agentclient.Watching{Path: path, Shallow: c.Bool("shallow"), Initial: c.Bool("initial"), From: c.String("from"), Notice: note},
 		func(ev wire.WatchEvent) error {
-			if c.Bool("jsonl") {
+			if c.JSONLines {
 				ev.Schema, ev.Machine = wire.SchemaWatch, m.ID
 				return command.WriteJSON(c.Stdout.Raw(), ev, false)
 			}

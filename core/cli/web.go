@@ -8,7 +8,6 @@ import (
 	"net/http/httptrace"
 
 	"github.com/mdp/qrterminal/v3"
-	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
@@ -19,7 +18,7 @@ func webCommand() *command.Command {
 		Help: `The link works once, within two minutes. It logs the browser in as you for one hour, so do not
 share it. The pages show machines, orders, the audit log and persons. You can also approve a
 machine there. On a terminal, fleet shows the link as a QR code too.`,
-		Flags: append(command.JSONFlags(false), &cli.BoolFlag{Name: "no-qr", Usage: "do not show the QR code"}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "no-qr", "do not show the QR code")),
 		Run:   runWeb}
 }
 

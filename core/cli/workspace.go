@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -23,7 +21,7 @@ import (
 const maxScript = 1 << 20
 
 func workspaceCommand(reach Reach) *command.Command {
-	envFile := &ufcli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: envFileUsage + "; the variables are passed to the scripts and to git, but are not stored"}
+	envFile := command.Strings(nil, "env-file", envFileUsage+"; the variables are passed to the scripts and to git, but are not stored").KeepSpace()
 	return &command.Command{Name: "workspace", Group: groupReach, Summary: "manage directories with checkouts and scripts",
 		Help: "fleet exec -w runs a command in a workspace. Before that, the machine checks that every checkout exists and has the " +
 			"right origin, and runs the prepare script. If one of these fails, the command does not start. fleet never resets " +
@@ -41,14 +39,14 @@ The prepare script runs before each command, so it must be safe to repeat. The c
 workspace is removed. Both run in the workspace, with the variables FLEET_WORKSPACE, FLEET_WORKSPACE_PATH,
 FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed on the machine.`,
 				Flags: append(command.JSONFlags(false),
-					&ufcli.StringSliceFlag{Name: "repo", Usage: "check out `URL[#BRANCH]`; may be given more than once"},
-					&ufcli.StringFlag{Name: "branch", Usage: "`BRANCH` for repositories without #BRANCH"},
-					&ufcli.StringFlag{Name: "prepare", Usage: "script `FILE` to run before each command, or - for standard input"},
-					&ufcli.StringFlag{Name: "cleanup", Usage: "script `FILE` to run when the workspace is removed"},
-					&ufcli.StringSliceFlag{Name: "bind", Usage: "add the existing `DIR` on the machine to the workspace; may be given more than once"},
-					&ufcli.StringFlag{Name: "root", Usage: "create the workspace in `DIR` on the machine"},
-					&ufcli.StringFlag{Name: "shell", Usage: "run the scripts with the shell at `PATH`, instead of the account's shell"},
-					command.DurationFlag("timeout", "stop a script after `D` (default 10m)", 0), envFile),
+					command.Strings(nil, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
+					command.String(nil, "branch", "", "`BRANCH` for repositories without #BRANCH"),
+					command.String(nil, "prepare", "", "script `FILE` to run before each command, or - for standard input"),
+					command.String(nil, "cleanup", "", "script `FILE` to run when the workspace is removed"),
+					command.Strings(nil, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
+					command.String(nil, "root", "", "create the workspace in `DIR` on the machine"),
+					command.String(nil, "shell", "", "run the scripts with the shell at `PATH`, instead of the account's shell"),
+					command.Duration(nil, "timeout", 0, "stop a script after `D` (default 10m)"), envFile),
 				Run: func(ctx context.Context, c *command.Call) error {
 					req, err := workspaceRequest(c)
 					if err != nil {

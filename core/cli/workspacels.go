@@ -47,7 +47,7 @@ func listWorkspaces(ctx context.Context, o *fanout.One, _ Target, a *agentclient
 	for i := range list.Workspaces {
 		list.Workspaces[i].Machine = o.ID
 	}
-	if o.Bool("jsonl") {
+	if o.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
 			if err := o.Print(w); err != nil {

@@ -3,9 +3,6 @@ package command
 import (
 	"context"
 	"slices"
-	"strings"
-
-	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/fault"
 )
@@ -25,8 +22,8 @@ func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, erro
 	}
 	var missing []string
 	for _, f := range inv.flags {
-		if r, ok := f.(cli.RequiredFlag); ok && r.IsRequired() && !c.Context.IsSet(namesOf(f)[0]) {
-			missing = append(missing, dashed(namesOf(f)[0]))
+		if f.required && c.sources[f.name] == FromDefault {
+			missing = append(missing, dashed(f.name))
 		}
 	}
 	if len(missing) > 0 {
@@ -45,26 +42,34 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 			return nil, err
 		}
 	}
-	values, err := inv.parseFlags(ctx)
+	values, sources, err := inv.parseFlags()
 	if err != nil {
 		return nil, fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
 	}
-	call := &Call{Context: values, Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr), Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
-		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv), dir: std.Dir, config: map[string]bool{}, line: inv, app: a.Name, atAbort: std.atAbort}
 	for name, value := range config {
-		if known(inv.flags, name) && !values.IsSet(name) {
+		if inv.flags.has(name) && sources[name] == FromDefault {
 			if err := values.Set(name, value); err != nil {
 				return nil, fault.Usagef("configuration: %s", unfit(name, err.Error()))
 			}
-			call.config[name] = true
+			sources[name] = FromConfig
+		}
+	}
+	call := &Call{
+		Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr),
+		Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
+		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv),
+		ctx: ctx, dir: std.Dir, values: values, sources: sources, line: inv, app: a.Name, atAbort: std.atAbort,
+	}
+	call.JSONLines = values.Bool(jsonLinesFlag)
+	call.JSON = values.Bool(jsonFlag) && !call.JSONLines
+	call.noInput = values.Bool(noInputFlag)
+	call.Bind(inv.flags)
+	if inv.leaf != nil {
+		for i, into := range inv.leaf.Positional {
+			*into = call.Arg(i)
 		}
 	}
 	return call, nil
-}
-
-// Typed reports whether a flag was given on the command line. Pass the flag's primary name, not an alias.
-func (c *Call) Typed(name string) bool {
-	return slices.ContainsFunc(c.line.normal, func(f string) bool { return strings.HasPrefix(f+"=", "--"+name+"=") })
 }
 
 // external returns the commands of App.External that are not shadowed by a built-in command.

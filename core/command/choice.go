@@ -4,17 +4,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/urfave/cli/v2"
 )
 
-// choice is the value of a ChoiceFlag.
+// choice is the value of a Choice flag.
 type choice struct {
 	value   string
 	allowed []string
 }
 
-// errChoice is the error for an invalid ChoiceFlag value. misuse() adds the flag's name to the message.
+// errChoice is the error for an invalid value of a Choice flag. misuse() adds the flag's name to the message.
 type errChoice string
 
 func (e errChoice) Error() string { return string(e) }
@@ -30,10 +28,3 @@ func (c *choice) Set(v string) error {
 }
 
 func (c *choice) String() string { return c.value }
-
-// ChoiceFlag returns a flag whose value is one of the allowed words. Call.String returns the value.
-// Any other word is a usage error, whether it comes from the command line, the environment or the
-// configuration.
-func ChoiceFlag(name, usage, value string, variables []string, allowed ...string) cli.Flag {
-	return &cli.GenericFlag{Name: name, Usage: usage, EnvVars: variables, Value: &choice{value, allowed}}
-}

@@ -1,5 +1,7 @@
-// Package command turns a table of commands into a program, and turns errors into messages and exit codes. It
-// is the only package that drives urfave/cli, and it corrects that library's surprising behavior: flags can
+// Package command turns a table of commands into a program, and turns errors into messages and exit codes. A command
+// binds its flags and arguments to variables, so the compiler checks every later use.
+//
+// It is the only package that imports urfave/cli, and it corrects that library's surprising behavior: flags can
 // come before or after arguments, `--` ends the flags, slice flags do not split at commas, and the library
 // never exits the process.
 //
@@ -29,7 +31,7 @@ type App struct {
 	Name     string
 	Summary  string
 	Version  string
-	Flags    []cli.Flag // the flags that every command has
+	Flags    Flags // the flags that every command has
 	Commands []*Command
 	Topics   []Topic
 	// Examples holds the examples that the help shows. A line such as "== file cat" starts the section for
@@ -67,19 +69,26 @@ type Command struct {
 	Args    string // the arguments in the usage line
 	Summary string // one line without a full stop
 	Help    string // the paragraphs after the summary
-	Flags   []cli.Flag
+	Flags   Flags
 	Min     int // the minimum number of arguments
 	Max     int // the maximum number of arguments, or -1 for no limit
-	Rest    Rest
+	// Positional receives the arguments, in order. The variable of a missing argument is set to "". Call.Args has
+	// all arguments.
+	Positional []*string
+	Rest       Rest
 	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a machine
 	// name. If one of these flags is set, no argument is allowed before `--`. The field applies only if Rest is
 	// RestRequired.
-	Instead []cli.Flag
+	Instead Flags
 	Sub     []*Command
 	// Verbs are optional subcommands: unlike with Sub, the parent command can also run on its own. If the
 	// first argument is the name of a verb, it always selects that verb. A verb has its own flags.
 	Verbs  []*Command
 	Hidden bool // omit the command from the help
+	// Basic marks a command that a person needs in the first week. If a program has such commands, its help lists
+	// only these, and `help all` lists the others too.
+	Basic bool
+	Mux   Mux
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the
@@ -124,9 +133,8 @@ func OS() IO {
 	return IO{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv}
 }
 
-// Call is one invocation of a command. Flag values are available through the embedded cli.Context.
+// Call is one invocation of a command: its streams, its environment and its arguments.
 type Call struct {
-	*cli.Context
 	Stdin  io.Reader
 	Stdout *Text
 	Stderr *Text
@@ -140,8 +148,15 @@ type Call struct {
 	Rest  []string // the command to run, with RestRequired or RestFollows
 	Usage string   // the usage line of the command
 
+	// JSON and JSONLines are the values of --json and --jsonl (see JSONFlags). --jsonl turns --json off, so that no
+	// command mixes both formats.
+	JSON, JSONLines bool
+
+	ctx     context.Context
 	dir     string
-	config  map[string]bool // flags whose values came from the configuration
+	noInput bool
+	values  *cli.Context
+	sources map[string]Source
 	line    *invocation
 	app     string
 	atAbort *atomic.Pointer[func()]
@@ -160,7 +175,7 @@ func (c *Call) Without(flag string) []string {
 			continue
 		}
 		switch {
-		case valued && isBool(lookup(c.line.flags, name)): // keep --flag=value together, or the value would be parsed as an argument
+		case valued && c.line.flags.lookup(name).kind == boolFlag: // keep --flag=value together, or the value would be parsed as an argument
 			words = append(words, f)
 			continue
 		case len(name) == 1:
@@ -174,10 +189,6 @@ func (c *Call) Without(flag string) []string {
 	}
 	return words
 }
-
-// Given reports whether the command line or the environment sets the flag. Configuration values are ignored,
-// because they are defaults for all commands.
-func (c *Call) Given(name string) bool { return c.IsSet(name) && !c.config[name] }
 
 // Arg returns argument i, or "" if there is no such argument.
 func (c *Call) Arg(i int) string {
@@ -195,14 +206,8 @@ func (c *Call) File(name string) string {
 	return filepath.Join(c.dir, name)
 }
 
-// Bool returns the value of a boolean flag. --jsonl turns --json off, so that no command mixes both
-// formats.
-func (c *Call) Bool(name string) bool {
-	return c.Context.Bool(name) && (name != "json" || !c.Context.Bool("jsonl"))
-}
-
 // WantsJSON reports whether --json or --jsonl is set.
-func (c *Call) WantsJSON() bool { return c.Bool("json") || c.Bool("jsonl") }
+func (c *Call) WantsJSON() bool { return c.JSON || c.JSONLines }
 
 // IsTerminal reports whether the stream is a terminal.
 func IsTerminal(stream any) bool { return TerminalWidth(stream) > 0 }
@@ -225,17 +230,25 @@ func TerminalWidth(stream any) int {
 	return 0
 }
 
+// Context returns the context with which the command runs.
+func (c *Call) Context() context.Context {
+	if c.ctx == nil {
+		return context.Background()
+	}
+	return c.ctx
+}
+
 // Input returns standard input as a reader whose reads fail when the command is interrupted.
-func (c *Call) Input() io.Reader { return textfile.Until(c.Context.Context, c.Stdin) }
+func (c *Call) Input() io.Reader { return textfile.Until(c.Context(), c.Stdin) }
 
 // Interactive reports whether the command can prompt.
 func (c *Call) Interactive() bool {
-	return !c.Bool("no-input") && IsTerminal(c.Stdin) && IsTerminal(c.Stderr)
+	return !c.noInput && IsTerminal(c.Stdin) && IsTerminal(c.Stderr)
 }
 
 // Print writes a JSON document to stdout: indented with --json, and otherwise on one
 // line.
-func (c *Call) Print(doc any) error { return WriteJSON(c.Stdout.Raw(), doc, c.Bool("json")) }
+func (c *Call) Print(doc any) error { return WriteJSON(c.Stdout.Raw(), doc, c.JSON) }
 
 // Show prints doc if the person asked for JSON. Otherwise it calls text(), unless text is nil. If
 // err is not nil, Show prints nothing and returns err.
@@ -254,15 +267,6 @@ func (c *Call) Show(doc any, err error, text func() error) error {
 // Notef prints a line on stderr. Like Text.Printf, it escapes control characters in the arguments.
 func (c *Call) Notef(format string, args ...any) {
 	io.WriteString(c.Stderr.w, Sprintf(format, args...)+"\n")
-}
-
-// JSONFlags returns the --json flag, plus the --jsonl flag if "lines" is true.
-func JSONFlags(lines bool) []cli.Flag {
-	f := []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print one JSON document"}}
-	if lines {
-		f = append(f, &cli.BoolFlag{Name: "jsonl", Usage: "print JSON Lines"})
-	}
-	return f
 }
 
 // Main runs the program and returns its exit code.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -39,16 +38,16 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		}
 		return nil
 	}
-	flags := func() []cli.Flag {
+	flags := func() Flags {
 		return append(JSONFlags(true),
-			&cli.StringFlag{Name: "str", Aliases: []string{"s"}},
-			&cli.BoolFlag{Name: "bool", Aliases: []string{"b"}},
-			&cli.BoolFlag{Name: "c"},
-			&cli.StringSliceFlag{Name: "slice", Aliases: []string{"l"}},
-			DurationFlag("dur", "how `LONG`", time.Minute))
+			String(nil, "str", "", "").Alias("s"),
+			Bool(nil, "bool", "").Alias("b"),
+			Bool(nil, "c", ""),
+			Strings(nil, "slice", "").Alias("l"),
+			Duration(nil, "dur", time.Minute, "how `LONG`"))
 	}
 	app := &App{Name: "fleet", Summary: "x", Version: "1",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "plane"}},
+		Flags: Flags{String(nil, "plane", "", "")},
 		Commands: []*Command{
 			{Name: "do", Args: "[THING]…", Summary: "does", Max: -1, Flags: flags(), Run: action},
 			{Name: "one", Args: "THING", Summary: "takes one", Min: 1, Max: 1, Run: action, FailureExit: 255},
@@ -219,7 +218,7 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	var name string
 	var words []string
 	app := &App{Name: "fleet", Summary: "x",
-		Flags:    []cli.Flag{&cli.StringFlag{Name: "plane"}},
+		Flags:    Flags{String(nil, "plane", "", "")},
 		Commands: []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
 		External: func() []*Command {
 			return []*Command{{Name: "hello", Run: func(_ context.Context, c *Call) error {
@@ -244,7 +243,7 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 func TestHelpWrapsAtWidth(t *testing.T) {
 	long := strings.Repeat("words of help ", 20)
 	app := &App{Name: "fleet", Summary: "x", Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
-		Flags: []cli.Flag{&cli.StringFlag{Name: "a-flag-with-a-name-that-is-long", Usage: long}}, Run: func(context.Context, *Call) error { return nil }}}}
+		Flags: Flags{String(nil, "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}}}
 	for _, args := range [][]string{{"help"}, {"help", "do"}} {
 		var out strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdout: &out, Getenv: func(string) string { return "" }}); exit != 0 {
@@ -267,7 +266,7 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 func TestGivenIgnoresConfiguration(t *testing.T) {
 	for _, args := range [][]string{{"do"}, {"do", "--num", "4"}} {
 		app := &App{Name: "fleet", Config: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
-			Commands: []*Command{{Name: "do", Flags: []cli.Flag{&cli.IntFlag{Name: "num", Value: 2}}, Run: func(_ context.Context, c *Call) error {
+			Commands: []*Command{{Name: "do", Flags: Flags{Int[int](nil, "num", 2, "")}, Run: func(_ context.Context, c *Call) error {
 				if given := len(args) > 1; c.Given("num") != given || c.Int("num") != 3+len(args)/3 {
 					t.Errorf("%v: given %v, %d", args, c.Given("n"), c.Int("n"))
 				}
@@ -282,9 +281,9 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 
 func TestUsageErrorMessages(t *testing.T) {
 	app := &App{Name: "t", Commands: []*Command{{Name: "do", Summary: "do it", Max: 0,
-		Flags: []cli.Flag{
-			&cli.IntFlag{Name: "n"}, &cli.IntFlag{Name: "many"}, &cli.StringFlag{Name: "key", Required: true},
-			&cli.BoolFlag{Name: "quiet", EnvVars: []string{"T_QUIET"}}, DurationFlag("wait", "", 0), ChoiceFlag("when", "", "now", nil, "now", "never"),
+		Flags: Flags{
+			Int[int](nil, "n", 0, ""), Int[int](nil, "many", 0, ""), String(nil, "key", "", "").Required(),
+			Bool(nil, "quiet", "").Env("T_QUIET"), Duration(nil, "wait", 0, ""), Choice(nil, "when", "now", "", "now", "never"),
 		},
 		Run: func(context.Context, *Call) error { return nil }},
 		{Name: "move", Args: "SRC DST", Min: 2, Max: 2}, {Name: "lead", Args: "MACHINE [PORT:]TARGET…", Min: 2, Max: -1},
@@ -325,7 +324,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 	} {
 		t.Setenv("T_WHEN", tt.variable)
 		var out, errOut strings.Builder
-		app := &App{Name: "t", Commands: []*Command{{Name: "do", Flags: []cli.Flag{ChoiceFlag("when", "", "now", []string{"T_WHEN"}, "now", "never"), ChoiceFlag("other", "", "now", nil, "now", "never")},
+		app := &App{Name: "t", Commands: []*Command{{Name: "do", Flags: Flags{Choice(nil, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(nil, "other", "now", "", "now", "never")},
 			Run: func(_ context.Context, c *Call) error {
 				_, err := out.WriteString(c.String("other") + " " + c.String("when"))
 				return err
@@ -344,10 +343,10 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 }
 
 func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
-	selectors := []cli.Flag{&cli.BoolFlag{Name: "all"}, &cli.StringFlag{Name: "selector", Aliases: []string{"l"}}}
-	app := &App{Name: "t", Flags: []cli.Flag{&cli.StringFlag{Name: "plane"}}, Commands: []*Command{
-		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, Instead: selectors, Flags: append(JSONFlags(false), append(selectors, &cli.BoolFlag{Name: "t"})...)},
-		{Name: "show", Max: 1, Flags: append(JSONFlags(false), &cli.IntFlag{Name: "n"})},
+	selectors := Flags{Bool(nil, "all", ""), String(nil, "selector", "", "").Alias("l")}
+	app := &App{Name: "t", Flags: Flags{String(nil, "plane", "", "")}, Commands: []*Command{
+		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, Instead: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(nil, "t", ""))...)},
+		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int[int](nil, "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
 	const dashes = "t: `--` is missing before the command to run\nhint: "
 	for line, want := range map[string]string{

@@ -9,8 +9,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/printable"
 )
 
@@ -153,7 +151,7 @@ func commandWords(table []*Command) (found []Candidate) {
 // flagWords completes a word that starts with a dash: the name of a flag, or --name=value.
 func (a *App) flagWords(ctx context.Context, with Completer, std IO, inv *invocation, word string) (c completion) {
 	if name, value, ok := strings.Cut(word, "="); ok {
-		if f := lookup(inv.flags, strings.TrimPrefix(name, "--")); f != nil {
+		if f := inv.flags.lookup(strings.TrimPrefix(name, "--")); f != nil {
 			c = a.flagValues(ctx, with, std, inv, f, value)
 		}
 		for i := range c.found {
@@ -162,31 +160,29 @@ func (a *App) flagWords(ctx context.Context, with Completer, std IO, inv *invoca
 		return c
 	}
 	c.found = []Candidate{{"--help", "describe the command"}}
-	for _, f := range shownFlags(inv.flags) {
+	for _, f := range inv.flags.shown() {
 		_, usage := valueName(f)
-		for _, name := range namesOf(f) {
+		for _, name := range f.names() {
 			c.found = append(c.found, Candidate{dashed(name), usage})
 		}
 	}
 	return c
 }
 
-func (a *App) flagValues(ctx context.Context, with Completer, std IO, inv *invocation, f cli.Flag, word string) completion {
-	name, usage := valueName(f)
-	c := a.values(ctx, with, std, inv, Slot{Flag: namesOf(f)[0], Name: name, Word: word})
+func (a *App) flagValues(ctx context.Context, with Completer, std IO, inv *invocation, f *Flag, word string) completion {
+	name, usage := valueName(*f)
+	c := a.values(ctx, with, std, inv, Slot{Flag: f.name, Name: name, Word: word})
 	for _, allowed := range choices(f, usage) {
 		c.found = append(c.found, Candidate{Word: allowed})
 	}
 	return c
 }
 
-// choices returns a flag's allowed values. For flags other than ChoiceFlag, it reads them from a phrase such as
+// choices returns a flag's allowed values. For flags other than a Choice, it reads them from a phrase such as
 // ": user or system" in the usage text.
-func choices(f cli.Flag, usage string) []string {
-	if g, ok := f.(*cli.GenericFlag); ok {
-		if c, ok := g.Value.(*choice); ok {
-			return c.allowed
-		}
+func choices(f *Flag, usage string) []string {
+	if f.kind == choiceFlag {
+		return f.allowed
 	}
 	if m := regexp.MustCompile(`: ([\w-]+(?:, [\w-]+)*) or ([\w-]+)(?:;|$)`).FindStringSubmatch(usage); m != nil {
 		return append(strings.Split(m[1], ", "), m[2])

@@ -8,17 +8,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/urfave/cli/v2"
 )
 
 // completing returns a program whose values come from the given function.
 func completing(values func(*Call, Slot) []string) *App {
-	a := &App{Name: "p", Flags: []cli.Flag{&cli.StringFlag{Name: "plane"}}, Topics: []Topic{{Name: "codes", Text: "x"}}}
+	a := &App{Name: "p", Flags: Flags{String(nil, "plane", "", "")}, Topics: []Topic{{Name: "codes", Text: "x"}}}
 	a.Commands = []*Command{
-		{Name: "run", Args: "MACHINE -- CMD…", Max: 1, Rest: RestRequired, Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "t"}, &cli.BoolFlag{Name: "secret", Hidden: true}, &cli.StringFlag{Name: "w", Usage: "a `PLACE`"},
-			&cli.StringFlag{Name: "scope", Usage: "the scope: user or system"}, &cli.IntFlag{Name: "n"}, ChoiceFlag("when", "", "", nil, "now", "never")}},
+		{Name: "run", Args: "MACHINE -- CMD…", Max: 1, Rest: RestRequired, Flags: Flags{
+			Bool(nil, "t", ""), Bool(nil, "secret", "").Hidden(), String(nil, "w", "", "a `PLACE`"),
+			String(nil, "scope", "", "the scope: user or system"), Int[int](nil, "n", 0, ""), Choice(nil, "when", "", "", "now", "never")}},
 		{Name: "group", Sub: []*Command{{Name: "add", Args: "NAME FILE…", Min: 1, Max: -1}}},
 		CompleteCommand(func() *App { return a }, Completer{Values: func(_ context.Context, c *Call, s Slot) (found []Candidate, files bool) {
 			for _, v := range values(c, s) {

@@ -5,11 +5,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/urfave/cli/v2"
 )
 
-// span is the value of a DurationFlag.
+// span is the value of a Duration flag.
 type span struct{ d time.Duration }
 
 func (s *span) Set(v string) error {
@@ -44,18 +42,4 @@ func ParseSpan(v string) (time.Duration, error) {
 		return 0, bad
 	}
 	return d, nil
-}
-
-// DurationFlag returns a flag whose value is a duration in the format of ParseSpan. Call.Span
-// returns the value.
-func DurationFlag(name, usage string, value time.Duration) cli.Flag {
-	return &cli.GenericFlag{Name: name, Usage: usage, Value: &span{value}}
-}
-
-// Span returns the value of a DurationFlag.
-func (c *Call) Span(name string) time.Duration {
-	if s, ok := c.Generic(name).(*span); ok {
-		return s.d
-	}
-	return 0
 }

@@ -1,88 +1,197 @@
 package command
 
 import (
-	"context"
-	"errors"
-	"flag"
-	"io"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 )
 
-// parseFlags reads the values of the flags from the command line and the environment.
+// Flag declares a flag and the variable that receives its value. The variable is set before the command runs.
 //
-// It uses the flag types from urfave/cli, but avoids cli.App.Run, which needs text/template for its help
-// pages. Linking text/template makes the linker keep every exported method in the program, which would cost
-// agentd about 2 MB of memory.
-func (inv *invocation) parseFlags(ctx context.Context) (*cli.Context, error) {
-	set := flag.NewFlagSet("", flag.ContinueOnError)
-	set.SetOutput(io.Discard)
-	for _, f := range inv.flags {
-		if s, ok := f.(*cli.StringSliceFlag); ok {
-			values := &list{keepSpace: s.KeepSpace}
-			for _, name := range namesOf(s) {
-				set.Var(values, name, "")
-			}
-			continue
-		}
-		if err := f.Apply(set); err != nil {
-			return nil, errors.New(misuse(err, inv.flags))
-		}
-		names := namesOf(f)
-		for _, alias := range names[1:] { // parsing sets only the primary name, so the aliases share its value
-			set.Lookup(alias).Value = set.Lookup(names[0]).Value
-		}
-	}
-	if err := set.Parse(inv.normal); err != nil {
-		return nil, errors.New(misuse(err, inv.flags))
-	}
-	values := cli.NewContext(nil, set, nil)
-	values.Context, values.Command.Flags = ctx, inv.flags
-	return values, nil
+// In the usage text, a word in back quotes names the value, as in "send `SIGNAL`".
+type Flag struct {
+	name, alias string
+	usage       string
+	variable    string   // the environment variable, if there is one
+	initial     string   // the default as the help shows it, or ""
+	allowed     []string // the words that a Choice accepts
+	kind        flagKind
+	hidden      bool
+	required    bool
+	keepSpace   bool
+
+	store             func(values *cli.Context)
+	set, given, typed *bool
 }
 
-// list is the value of a cli.StringSliceFlag. Unlike the library's own value, it does not split at
-// commas. It has no default and reads no environment variable.
-type list struct {
-	values    []string
-	keepSpace bool
+// Flags is a list of flags, in the order of the help.
+type Flags []Flag
+
+// With returns the list followed by more flags. It does not change the list.
+func (list Flags) With(more ...Flag) Flags { return slices.Concat(list, more) }
+
+type flagKind int
+
+const (
+	boolFlag flagKind = iota
+	stringFlag
+	stringsFlag
+	intFlag
+	durationFlag
+	choiceFlag
+)
+
+// Bool declares a flag that takes no value.
+func Bool(into *bool, name, usage string) Flag {
+	return Flag{kind: boolFlag, name: name, usage: usage, store: storing(into, func(v *cli.Context) bool { return v.Bool(name) })}
 }
 
-func (l *list) Set(value string) error {
-	if !l.keepSpace {
-		value = strings.TrimSpace(value)
+// String declares a flag that takes any text.
+func String(into *string, name, initial, usage string) Flag {
+	return Flag{kind: stringFlag, name: name, usage: usage, initial: initial,
+		store: storing(into, func(v *cli.Context) string { return v.String(name) })}
+}
+
+// Strings declares a flag that can be repeated. A value is not split at commas. Spaces around it are removed, unless
+// KeepSpace is called.
+func Strings(into *[]string, name, usage string) Flag {
+	return Flag{kind: stringsFlag, name: name, usage: usage, store: storing(into, func(v *cli.Context) []string {
+		values, _ := v.Value(name).([]string)
+		return slices.Clone(values)
+	})}
+}
+
+// Int declares a flag that takes a whole number.
+func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
+	return Flag{kind: intFlag, name: name, usage: usage, initial: formatInt(int64(initial)),
+		store: storing(into, func(v *cli.Context) N { return N(v.Int64(name)) })}
+}
+
+// Duration declares a flag that takes a duration in the format of ParseSpan.
+func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
+	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&span{initial}).String(),
+		store: storing(into, func(v *cli.Context) time.Duration { return v.Generic(name).(*span).d })}
+}
+
+// Choice declares a flag that takes one of the allowed words. Any other word is a usage error, whether it comes from
+// the command line, the environment or the configuration.
+func Choice(into *string, name, initial, usage string, allowed ...string) Flag {
+	f := String(into, name, initial, usage)
+	f.kind = choiceFlag
+	f.allowed = allowed
+	return f
+}
+
+func storing[T bool | string | []string | int | int64 | time.Duration](into *T, read func(*cli.Context) T) func(*cli.Context) {
+	return func(values *cli.Context) {
+		if into != nil {
+			*into = read(values)
+		}
 	}
-	l.values = append(l.values, value)
+}
+
+// Alias gives the flag a second name.
+func (f Flag) Alias(name string) Flag {
+	f.alias = name
+	return f
+}
+
+// Env names the environment variable that sets the flag if the command line does not.
+func (f Flag) Env(variable string) Flag {
+	f.variable = variable
+	return f
+}
+
+// Hidden omits the flag from the help and from completion.
+func (f Flag) Hidden() Flag {
+	f.hidden = true
+	return f
+}
+
+// Required makes it a usage error to omit the flag.
+func (f Flag) Required() Flag {
+	f.required = true
+	return f
+}
+
+// KeepSpace makes a Strings flag keep the spaces around its values.
+func (f Flag) KeepSpace() Flag {
+	f.keepSpace = true
+	return f
+}
+
+// WasSet records whether the command line, the environment or the configuration sets the flag.
+func (f Flag) WasSet(into *bool) Flag {
+	f.set = into
+	return f
+}
+
+// WasGiven records whether the command line or the environment sets the flag. The configuration does not count,
+// because it holds defaults for all commands.
+func (f Flag) WasGiven(into *bool) Flag {
+	f.given = into
+	return f
+}
+
+// WasTyped records whether the command line sets the flag.
+func (f Flag) WasTyped(into *bool) Flag {
+	f.typed = into
+	return f
+}
+
+// Hidden returns the flags, omitted from the help.
+func (list Flags) Hidden() Flags {
+	hidden := make(Flags, len(list))
+	for i, f := range list {
+		hidden[i] = f.Hidden()
+	}
+	return hidden
+}
+
+// JSONFlags returns the flag --json, and also --jsonl if "lines" is true. Call.JSON and Call.JSONLines report their
+// values.
+func JSONFlags(lines bool) Flags {
+	flags := Flags{Bool(new(bool), jsonFlag, "print one JSON document")}
+	if lines {
+		flags = append(flags, Bool(new(bool), jsonLinesFlag, "print JSON Lines"))
+	}
+	return flags
+}
+
+// NoInputFlag returns the flag --no-input, which makes Call.Interactive return false.
+func NoInputFlag() Flag {
+	return Bool(new(bool), noInputFlag, "never prompt; instead, fail and name the flag that is needed")
+}
+
+// The flags that this package reads itself.
+const (
+	jsonFlag      = "json"
+	jsonLinesFlag = "jsonl"
+	noInputFlag   = "no-input"
+)
+
+// names returns the flag's name and its alias, if it has one.
+func (f *Flag) names() []string {
+	if f.alias == "" {
+		return []string{f.name}
+	}
+	return []string{f.name, f.alias}
+}
+
+// lookup returns the flag with this name or alias, or nil.
+func (list Flags) lookup(name string) *Flag {
+	for i := range list {
+		if f := &list[i]; f.name == name || f.alias != "" && f.alias == name {
+			return f
+		}
+	}
 	return nil
 }
 
-func (l *list) String() string { return strings.Join(l.values, " ") }
-func (l *list) Get() any       { return l.values }
+func (list Flags) has(name string) bool { return list.lookup(name) != nil }
 
-// StringSlice returns all values of a flag that can be repeated.
-func (c *Call) StringSlice(name string) []string {
-	values, _ := c.Value(name).([]string)
-	return slices.Clone(values)
-}
-
-// IsSet reports whether the command line, the environment or the configuration sets a flag.
-func (c *Call) IsSet(name string) bool {
-	f := lookup(c.Command.Flags, name)
-	return f != nil && slices.ContainsFunc(c.LocalFlagNames(), func(given string) bool { return slices.Contains(namesOf(f), given) })
-}
-
-// namesOf returns the name and the aliases of a flag. For common flag types it reads the fields directly,
-// because Flag.Names is slow: it runs a regular expression on every name.
-func namesOf(f cli.Flag) []string {
-	switch f := f.(type) {
-	case *cli.BoolFlag:
-		return append([]string{f.Name}, f.Aliases...)
-	case *cli.StringFlag:
-		return append([]string{f.Name}, f.Aliases...)
-	case *cli.StringSliceFlag:
-		return append([]string{f.Name}, f.Aliases...)
-	}
-	return f.Names()
+// shown returns the flags that appear in the help.
+func (list Flags) shown() Flags {
+	return slices.DeleteFunc(slices.Clone(list), func(f Flag) bool { return f.hidden })
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/printable"
 )
@@ -96,7 +94,7 @@ func (a *App) usageLine(inv *invocation) string {
 		switch {
 		case len(inv.leaf.Sub) > 0:
 			words = append(words, "COMMAND")
-		case len(shownFlags(inv.leaf.Flags)) > 0:
+		case len(inv.leaf.Flags.shown()) > 0:
 			words = append(words, "[FLAGS]")
 		}
 		if inv.leaf.Args != "" {
@@ -225,18 +223,8 @@ func listCommands(w io.Writer, table []*Command) {
 	}
 }
 
-// shownFlags returns the flags that appear in the help.
-func shownFlags(flags []cli.Flag) (shown []cli.Flag) {
-	for _, f := range flags {
-		if v, ok := f.(cli.VisibleFlag); !ok || v.IsVisible() {
-			shown = append(shown, f)
-		}
-	}
-	return shown
-}
-
-func listFlags(w io.Writer, heading string, flags []cli.Flag) {
-	for i, f := range shownFlags(flags) {
+func listFlags(w io.Writer, heading string, flags Flags) {
+	for i, f := range flags.shown() {
 		if i == 0 {
 			fmt.Fprintf(w, "\n%s:\n", heading)
 		}
@@ -247,9 +235,9 @@ func listFlags(w io.Writer, heading string, flags []cli.Flag) {
 
 // describeFlag returns a flag's syntax and its description, including the default value and the environment
 // variable.
-func describeFlag(f cli.Flag) (head, usage string) {
+func describeFlag(f Flag) (head, usage string) {
 	var names []string
-	for _, n := range namesOf(f) {
+	for _, n := range f.names() {
 		if len(n) == 1 {
 			names = append([]string{"-" + n}, names...)
 		} else {
@@ -257,29 +245,23 @@ func describeFlag(f cli.Flag) (head, usage string) {
 		}
 	}
 	value, usage := valueName(f)
-	if d, ok := f.(cli.DocGenerationFlag); ok {
-		if v := d.GetValue(); d.TakesValue() && v != "" && v != "0s" && v != "0" && v != "[]" {
-			usage += " (default " + v + ")"
-		}
-		if env := d.GetEnvVars(); len(env) > 0 {
-			usage += " [$" + strings.Join(env, ", $") + "]"
-		}
+	if f.initial != "" {
+		usage += " (default " + f.initial + ")"
+	}
+	if f.variable != "" {
+		usage += " [$" + f.variable + "]"
 	}
 	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage
 }
 
 // valueName returns a flag's placeholder, such as FILE, and its usage text. As in urfave/cli, the placeholder
 // is the backquoted word in the usage text. If the flag takes no value, the placeholder is "".
-func valueName(f cli.Flag) (name, usage string) {
-	d, ok := f.(cli.DocGenerationFlag)
-	if !ok {
-		return "", ""
+func valueName(f Flag) (name, usage string) {
+	if f.kind == boolFlag {
+		return "", f.usage
 	}
-	if !d.TakesValue() {
-		return "", d.GetUsage()
-	}
-	if parts := strings.SplitN(d.GetUsage(), "`", 3); len(parts) == 3 {
+	if parts := strings.SplitN(f.usage, "`", 3); len(parts) == 3 {
 		return parts[1], strings.Join(parts, "")
 	}
-	return "VALUE", d.GetUsage()
+	return "VALUE", f.usage
 }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/urfave/cli/v2"
 )
 
 // ManualCommand returns the hidden command that generates manual pages for OS packages. app() returns the
@@ -101,8 +99,8 @@ func (p *manPage) commands(table []*Command) {
 	}
 }
 
-func (p *manPage) flags(heading string, flags []cli.Flag) {
-	for i, f := range shownFlags(flags) {
+func (p *manPage) flags(heading string, flags Flags) {
+	for i, f := range flags.shown() {
 		if i == 0 {
 			fmt.Fprintf(p, ".SH %s\n", heading)
 		}

@@ -4,12 +4,10 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-
-	"github.com/urfave/cli/v2"
 )
 
 // misuse rewrites a usage error from urfave/cli so that it shows flags with their usual dashes, as in --name.
-func misuse(err error, flags []cli.Flag) string {
+func misuse(err error, flags Flags) string {
 	// The expressions are compiled here and not at program start, because only usage
 	// errors need them.
 	badValue := regexp.MustCompile(`^invalid (?:boolean )?value (".*") for (?:flag )?-([^ :]+): (.*)$`)
@@ -19,7 +17,7 @@ func misuse(err error, flags []cli.Flag) string {
 		if why != "parse error" && why != "value out of range" && !strings.HasPrefix(why, "strconv.") {
 			return unfit(shown, why)
 		}
-		return fmt.Sprintf("%s takes %s, not %s", shown, wanted(lookup(flags, name)), value)
+		return fmt.Sprintf("%s takes %s, not %s", shown, wanted(flags.lookup(name)), value)
 	}
 	if m := badValue.FindStringSubmatch(text); m != nil {
 		return wrong(dashed(m[2]), m[1], m[2], m[3])
@@ -48,14 +46,12 @@ func unfit(shown, why string) string {
 }
 
 // wanted describes the values that a flag accepts.
-func wanted(f cli.Flag) string {
-	switch f.(type) {
-	case *cli.BoolFlag:
+func wanted(f *Flag) string {
+	switch f.kind {
+	case boolFlag:
 		return "true or false"
-	case *cli.IntFlag, *cli.Int64Flag, *cli.UintFlag, *cli.Uint64Flag:
+	case intFlag:
 		return "a whole number"
-	case *cli.Float64Flag:
-		return "a number"
 	}
 	return "another value"
 }

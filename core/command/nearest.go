@@ -3,8 +3,6 @@ package command
 import (
 	"slices"
 	"strings"
-
-	"github.com/urfave/cli/v2"
 )
 
 // synonyms lists the words that gh, kubectl, docker and systemctl use for the same command or flag. Each string is
@@ -103,9 +101,9 @@ func shownNames(table []*Command) (names []string) {
 }
 
 // flagNames returns the long names of the flags that appear in the help.
-func flagNames(flags []cli.Flag) (names []string) {
-	for _, f := range shownFlags(flags) {
-		for _, n := range f.Names() {
+func flagNames(flags Flags) (names []string) {
+	for _, f := range flags.shown() {
+		for _, n := range f.names() {
 			if len(n) > 1 {
 				names = append(names, n)
 			}

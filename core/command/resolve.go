@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/printable"
 )
@@ -14,7 +12,7 @@ import (
 type invocation struct {
 	path    []*Command // the parent groups, then the command itself
 	leaf    *Command   // the last element of path
-	flags   []cli.Flag // the flags that the command accepts
+	flags   Flags      // the flags that the command accepts
 	normal  []string   // the given flags as --name=value or --name, in order
 	args    []string
 	rest    []string // the remote command and its arguments (see RestRequired and RestFollows)
@@ -25,7 +23,14 @@ type invocation struct {
 	missing bool   // the command line names a command that does not exist
 	unknown string // the unknown name if "missing" is set; may be the empty string
 
-	lacksValue cli.Flag // set if the line ends with a flag that still needs its value
+	lacksValue *Flag // set if the line ends with a flag that still needs its value
+}
+
+// Has reports whether the arguments name one of the program's own commands. It is false for a group without a
+// subcommand. args[0] is the program's name.
+func (a *App) Has(args []string) bool {
+	inv, _ := a.resolve(args[1:])
+	return inv.leaf != nil && len(inv.leaf.Sub) == 0
 }
 
 // resolve finds the command and normalizes the flags. Global flags can come before the command's name.
@@ -82,7 +87,7 @@ func (a *App) resolve(line []string) (*invocation, error) {
 		if word == "--" {
 			break
 		}
-		if (word == "--json" || word == "--jsonl") && known(inv.flags, word[2:]) {
+		if (word == "--json" || word == "--jsonl") && inv.flags.has(word[2:]) {
 			inv.json = true
 		}
 	}
@@ -100,7 +105,7 @@ func (a *App) resolve(line []string) (*invocation, error) {
 				inv.args = append(inv.args, args[1:]...)
 			}
 			return inv, nil
-		case word == "-h" && !known(inv.flags, "h") || word == "--help":
+		case word == "-h" && !inv.flags.has("h") || word == "--help":
 			inv.help = true
 			return inv, nil
 		case strings.HasPrefix(word, "-") && word != "-":
@@ -141,7 +146,7 @@ func program(words []string) []string {
 func (inv *invocation) most() int {
 	for _, flag := range inv.normal {
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
-		if known(inv.leaf.Instead, name) {
+		if inv.leaf.Instead.has(name) {
 			return 0
 		}
 	}
@@ -236,7 +241,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 	word := args[0]
 	if name, ok := strings.CutPrefix(word, "--"); ok {
 		name, value, given := strings.Cut(name, "=")
-		f := lookup(inv.flags, name)
+		f := inv.flags.lookup(name)
 		if f == nil || len(name) == 1 {
 			near := meant(name, flagNames(inv.flags), func(n string) string { return "--" + n })
 			return 0, fault.Usagef("unknown flag --%s", printable.Line(name)).WithHint("%s", near)
@@ -246,12 +251,12 @@ func (inv *invocation) flag(args []string) (int, error) {
 	letters := word[1:]
 	for i, l := range letters {
 		name := string(l)
-		f := lookup(inv.flags, name)
+		f := inv.flags.lookup(name)
 		if f == nil {
 			return 0, fault.Usagef("unknown flag -%s", name)
 		}
-		if isBool(f) {
-			inv.normal = append(inv.normal, "--"+namesOf(f)[0])
+		if f.kind == boolFlag {
+			inv.normal = append(inv.normal, "--"+f.name)
 			continue
 		}
 		value := letters[i+len(name):]
@@ -260,13 +265,13 @@ func (inv *invocation) flag(args []string) (int, error) {
 	return 1, nil
 }
 
-func (inv *invocation) take(f cli.Flag, shown, value string, given bool, args []string) (int, error) {
-	name := "--" + namesOf(f)[0]
+func (inv *invocation) take(f *Flag, shown, value string, given bool, args []string) (int, error) {
+	name := "--" + f.name
 	switch {
 	case given:
 		inv.normal = append(inv.normal, name+"="+value)
 		return 1, nil
-	case isBool(f):
+	case f.kind == boolFlag:
 		inv.normal = append(inv.normal, name)
 		return 1, nil
 	case len(args) < 2:
@@ -276,24 +281,6 @@ func (inv *invocation) take(f cli.Flag, shown, value string, given bool, args []
 		inv.normal = append(inv.normal, name+"="+args[1])
 		return 2, nil
 	}
-}
-
-func lookup(flags []cli.Flag, name string) cli.Flag {
-	for _, f := range flags {
-		for _, n := range namesOf(f) {
-			if n == name {
-				return f
-			}
-		}
-	}
-	return nil
-}
-
-func known(flags []cli.Flag, name string) bool { return lookup(flags, name) != nil }
-
-func isBool(f cli.Flag) bool {
-	_, ok := f.(*cli.BoolFlag)
-	return ok
 }
 
 func find(table []*Command, name string) *Command {

@@ -28,7 +28,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
 		return typed, nil
 	}
-	p, err := DirsOf(c.Getenv).OpenPlane(c.String("plane"))
+	p, err := DirsOf(c.Getenv).OpenPlane(GlobalsOf(c).Plane)
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
@@ -66,7 +66,7 @@ func ExplainHost(c *command.Call, word string, err error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
 		return err
 	}
-	p, noPlane := DirsOf(c.Getenv).OpenPlane(c.String("plane"))
+	p, noPlane := DirsOf(c.Getenv).OpenPlane(GlobalsOf(c).Plane)
 	if noPlane != nil {
 		return err
 	}

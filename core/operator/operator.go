@@ -23,7 +23,7 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 		return nil, nil, err
 	}
 	var token secret.Text
-	if f := c.String("token-file"); f != "" {
+	if f := GlobalsOf(c).TokenFile; f != "" {
 		token, err = TokenFile(c.File(f))
 	} else {
 		token, err = p.Session()
@@ -31,18 +31,18 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: c.String("token-file") != "", Context: c.Context.Context})
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context()})
 	return p, client, err
 }
 
 // CurrentPlane returns the plane selected by the flags and settings. It works without a login session.
 func CurrentPlane(c *command.Call) (*Plane, error) {
-	d, url := DirsOf(c.Getenv), c.String("plane")
-	if pin := c.String("ca-pin"); pin != "" {
-		return d.openPinned(c.Context.Context, url, pin, c.String("token-file") != "")
+	d, url := DirsOf(c.Getenv), GlobalsOf(c).Plane
+	if pin := GlobalsOf(c).CAPin; pin != "" {
+		return d.openPinned(c.Context(), url, pin, GlobalsOf(c).TokenFile != "")
 	}
 	p, err := d.OpenPlane(url)
-	if errors.Is(err, ErrNoPlane) && c.String("token-file") != "" {
+	if errors.Is(err, ErrNoPlane) && GlobalsOf(c).TokenFile != "" {
 		err = fault.Of(err).WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
 	}
 	return p, err

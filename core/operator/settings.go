@@ -9,34 +9,10 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
-	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/textfile"
-)
-
-// CommonFlags returns the flags that every fleet command accepts.
-func CommonFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringFlag{Name: "plane", Usage: "`URL` of the plane (default: the plane of the last login)", EnvVars: []string{"FLEET_PLANE"}},
-		&cli.StringFlag{Name: "ca-pin", Usage: "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate", EnvVars: []string{"FLEET_CA_PIN"}},
-		&cli.StringFlag{Name: "token-file", Usage: "private `FILE` with an automation token, to use instead of a login session", EnvVars: []string{"FLEET_TOKEN_FILE"}},
-		&cli.BoolFlag{Name: "no-input", Usage: "never prompt; instead, fail and name the flag that is needed", EnvVars: []string{"FLEET_NO_INPUT"}},
-		&cli.BoolFlag{Name: "no-mux", Usage: "share no SSH connection with other commands", EnvVars: []string{"FLEET_NO_MUX"}},
-		command.ChoiceFlag("updates", "`WHEN` to update machines automatically: on-connect, notice or never", UpdatesOnConnect, []string{"FLEET_UPDATES"},
-			UpdatesOnConnect, UpdatesNotice, UpdatesNever),
-		&cli.BoolFlag{Name: "verbose", Aliases: []string{"v"}, Usage: "print more details on standard error", EnvVars: []string{"FLEET_VERBOSE"}},
-	}
-}
-
-// Values of --updates. They apply when a person connects to a machine whose agent is older than
-// the newest artifact on the person's computer (R4).
-const (
-	UpdatesOnConnect = "on-connect" // update the machine, unless a session runs there
-	UpdatesNotice    = "notice"     // only report that a newer version exists
-	UpdatesNever     = "never"
 )
 
 // file is the schema of config.toml. Each key sets the corresponding flag: for example, ca_pin sets --ca-pin.
@@ -116,24 +92,4 @@ func unreadableSettings(d Dirs, path string, err error) error {
 		return f.WithHint("if %s was created by a command run with sudo, run: sudo chown -R %d %s", path, d.UID, command.Quote(path))
 	}
 	return f.WithHint("your account needs read access to %s", path)
-}
-
-// SSHFlags returns the ssh flags that every command with a HOST argument accepts.
-func SSHFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringFlag{Name: "F", Usage: "ssh configuration `FILE`"},
-		&cli.StringSliceFlag{Name: "i", Usage: "identity `FILE`; may be given more than once"},
-		&cli.StringFlag{Name: "J", Usage: "jump `HOST`"},
-		&cli.IntFlag{Name: "p", Usage: "`PORT`"},
-		&cli.StringSliceFlag{Name: "o", Usage: "ssh configuration `OPTION`; may be given more than once"},
-	}
-}
-
-// SSHOptions returns the values of SSHFlags, with all paths made absolute. The values are stored in links,
-// which must work from any directory.
-func SSHOptions(c *command.Call) sshconfig.Flags { return SSHOptionsAsGiven(c).Absolute() }
-
-// SSHOptionsAsGiven returns the values of SSHFlags with paths as they were typed.
-func SSHOptionsAsGiven(c *command.Call) sshconfig.Flags {
-	return sshconfig.Flags{ConfigFile: c.String("F"), Identities: c.StringSlice("i"), Jump: c.String("J"), Port: c.Int("p"), Options: c.StringSlice("o")}
 }

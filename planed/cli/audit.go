@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -51,8 +49,8 @@ run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open
 and fleet of these versions cannot verify the log. The file of the store does not get
 smaller, but its free space is used again.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					&cli.StringFlag{Name: "before", Usage: "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"},
-					&cli.StringFlag{Name: "exported", Usage: "`FILE` to which the entries were exported"}),
+					command.String(nil, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"),
+					command.String(nil, "exported", "", "`FILE` to which the entries were exported")),
 				Run: pruneAudit,
 			},
 		},

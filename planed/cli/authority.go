@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -75,9 +73,9 @@ func caCommand() *command.Command {
 					"the new intermediate on SIGHUP, without a restart. --rehearse creates a new intermediate\n" +
 					"and a new root in memory, verifies certificates that they issue, and writes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					&cli.StringFlag{Name: "root-key", Usage: "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"},
-					&cli.StringFlag{Name: "intermediate-key", Usage: "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"},
-					&cli.BoolFlag{Name: "rehearse", Usage: "test the renewal and write nothing"},
+					command.String(nil, "root-key", "", "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
+					command.String(nil, "intermediate-key", "", "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"),
+					command.Bool(nil, "rehearse", "test the renewal and write nothing"),
 				),
 				Run: renewAuthority,
 			},

@@ -6,8 +6,6 @@ import (
 	"os/user"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -22,9 +20,9 @@ func initCommand() *command.Command {
 			"The root key is only needed to replace the intermediate certificate, so move it to a safe\n" +
 			"place off this host. If init was interrupted, run it again with the same options.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "url", Usage: "`URL` at which machines and people reach the plane: https://HOST[:PORT]"},
-			&cli.StringFlag{Name: "owner", Usage: "`NAME` of the first owner (default: your login name)"},
-			&cli.StringFlag{Name: "root-key-out", Usage: "write the root key to `FILE` (default: root.key in the data directory)"},
+			command.String(nil, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
+			command.String(nil, "owner", "", "`NAME` of the first owner (default: your login name)"),
+			command.String(nil, "root-key-out", "", "write the root key to `FILE` (default: root.key in the data directory)"),
 		),
 		Run: runInit,
 	}

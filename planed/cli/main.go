@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
@@ -87,8 +85,8 @@ func keepOwner(commands []*command.Command) {
 	}
 }
 
-func dataFlag() cli.Flag {
-	return &cli.StringFlag{Name: "data", Usage: "the plane's data directory `DIR`"}
+func dataFlag() command.Flag {
+	return command.String(nil, "data", "", "the plane's data directory `DIR`")
 }
 
 // dataDir returns the value of the required --data flag as an absolute path.

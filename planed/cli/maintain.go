@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
@@ -181,7 +179,7 @@ func backupCommand() *command.Command {
 		Help: "FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in\n" +
 			"the format of sha256sum. The backup does not contain the certificates and keys in the data\n" +
 			"directory. A plane cannot use the backup directly: planed restore turns it into a store.",
-		Flags: []cli.Flag{dataFlag()},
+		Flags: command.Flags{dataFlag()},
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 				return backup(ctx, c.Arg(0), m)
@@ -260,9 +258,9 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "replay-audit", Usage: "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"},
-			&cli.BoolFlag{Name: "database-lost", Usage: "continue even if the plane's PostgreSQL database cannot be marked as retired"},
-			&cli.BoolFlag{Name: "accept-lost-deletions", Usage: "restore without a copy of the audit log"}),
+			command.String(nil, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
+			command.Bool(nil, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
+			command.Bool(nil, "accept-lost-deletions", "restore without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
 			if err != nil {
@@ -346,8 +344,8 @@ func recoverCommand() *command.Command {
 			"once and expires after seven days. The audit log records it.\n\n" +
 			"The existing keys and the other owners stay. If any of them may be compromised, add --lock-others.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "owner", Usage: "`NAME` of the owner (default: the one given to planed init)"},
-			&cli.BoolFlag{Name: "lock-others", Usage: "lock all other owners, and remove the old keys, sessions and tokens of the invited owner"}),
+			command.String(nil, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
+			command.Bool(nil, "lock-others", "lock all other owners, and remove the old keys, sessions and tokens of the invited owner")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
 				owner := c.String("owner")

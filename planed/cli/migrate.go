@@ -4,8 +4,6 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/planed/datadir"
@@ -25,9 +23,9 @@ copy, and then continues with the new store. After an interruption, run the same
 The plane reads FILE at every start, so keep it, with mode 0600. If root runs this command, it
 acts as the owner of DIR.`,
 		Flags: append(command.JSONFlags(false),
-			&cli.StringFlag{Name: "from", Usage: "move from the data directory `DIR` to PostgreSQL"},
-			&cli.StringFlag{Name: "to", Usage: "move from PostgreSQL to the data directory `DIR`"},
-			&cli.StringFlag{Name: "postgres-dsn-file", Usage: "read the connection string of the database from `FILE`"}),
+			command.String(nil, "from", "", "move from the data directory `DIR` to PostgreSQL"),
+			command.String(nil, "to", "", "move from PostgreSQL to the data directory `DIR`"),
+			command.String(nil, "postgres-dsn-file", "", "read the connection string of the database from `FILE`")),
 		Run: runMigrate,
 	}
 }

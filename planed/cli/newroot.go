@@ -5,8 +5,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
@@ -28,7 +26,7 @@ func newRootCommand() *command.Command {
 			"of the plane can be verified with either root. fleet rotate ca --to PIN then distributes the\n" +
 			"new root to the machines and retires the old one. Move the new root key off this host.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			&cli.StringFlag{Name: "root-key-out", Usage: "write the key of the new root to `FILE` (default: root.next.key in the data directory)"}),
+			command.String(nil, "root-key-out", "", "write the key of the new root to `FILE` (default: root.next.key in the data directory)")),
 		Run: func(_ context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
 			if err != nil {

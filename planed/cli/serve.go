@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/urfave/cli/v2"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -33,28 +32,28 @@ func serveCommand(version string) *command.Command {
 		Help: "On SIGTERM and SIGINT, the plane finishes running requests and exits. On SIGHUP, it reads the\n" +
 			"certificates and gate tokens again. If that fails, it keeps the previous ones.\n" +
 			"For systemd, use Type=notify. The watchdog is supported.",
-		Flags: []cli.Flag{dataFlag(),
-			&cli.StringSliceFlag{Name: "listen", Usage: "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"},
-			&cli.StringFlag{Name: "postgres-dsn-file", Usage: "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"},
-			&cli.StringFlag{Name: "replica-name", Usage: "call this replica `NAME` (default: host name and port)"},
-			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"},
-			&cli.StringFlag{Name: "mtls-listen", Usage: "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"},
-			&cli.StringFlag{Name: "mtls-url", Usage: "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"},
-			command.DurationFlag("certificate-life", "machine certificates are valid for `D`", api.CertificateLife),
-			command.DurationFlag("check-interval", "machines check every `D`", 30*time.Second),
-			&cli.IntFlag{Name: "check-rate", Value: pace.DefaultRate, Usage: "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag"},
-			&cli.StringFlag{Name: "tls-cert", Usage: "use the certificate chain in `FILE` instead of the plane's own"},
-			&cli.StringFlag{Name: "tls-key", Usage: "read the key for --tls-cert from `FILE`"},
-			&cli.StringFlag{Name: "gate-token-file", Usage: "require the gate token in `FILE` from machines (create it with planed gate new)"},
-			&cli.StringFlag{Name: "gate-token-secondary-file", Usage: "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"},
-			&cli.Int64Flag{Name: "keep-connections", Value: 8192, Usage: "keep at most `N` connections open between requests"},
-			command.DurationFlag("drain-delay", "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests", 0),
-			&cli.BoolFlag{Name: "require-touch", Usage: "require a touch of a security key to admit and approve machines"},
-			&cli.StringFlag{Name: "audit-sink", Usage: "copy the audit log to `FILE`, or to the system log if the value is syslog"},
-			&cli.StringFlag{Name: "notify", Usage: "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"},
-			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "debug, info, warn or error"},
-			&cli.BoolFlag{Name: "log-json", Usage: "write the log as JSON Lines"},
-			command.DurationFlag("test-floor", "for test labs only: lower the minimum time between checks from 10 s to `D`", 0),
+		Flags: command.Flags{dataFlag(),
+			command.Strings(nil, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
+			command.String(nil, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
+			command.String(nil, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
+			command.String(nil, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
+			command.String(nil, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
+			command.String(nil, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"),
+			command.Duration(nil, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`"),
+			command.Duration(nil, "check-interval", 30*time.Second, "machines check every `D`"),
+			command.Int[int](nil, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag"),
+			command.String(nil, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
+			command.String(nil, "tls-key", "", "read the key for --tls-cert from `FILE`"),
+			command.String(nil, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
+			command.String(nil, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
+			command.Int[int64](nil, "keep-connections", 8192, "keep at most `N` connections open between requests"),
+			command.Duration(nil, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
+			command.Bool(nil, "require-touch", "require a touch of a security key to admit and approve machines"),
+			command.String(nil, "audit-sink", "", "copy the audit log to `FILE`, or to the system log if the value is syslog"),
+			command.String(nil, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
+			command.String(nil, "log-level", "info", "debug, info, warn or error"),
+			command.Bool(nil, "log-json", "write the log as JSON Lines"),
+			command.Duration(nil, "test-floor", 0, "for test labs only: lower the minimum time between checks from 10 s to `D`"),
 		},
 		Run: func(ctx context.Context, c *command.Call) error {
 			o, err := serveOptions(c, version)

@@ -31,7 +31,7 @@ type byCode struct {
 // cannot prompt, or if the problem is anything other than a missing login.
 func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
 	f := fault.Of(was)
-	if f == nil || f.Code != wire.CodeLoginRequired || c.String("token-file") != "" || !c.Interactive() {
+	if f == nil || f.Code != wire.CodeLoginRequired || operator.GlobalsOf(c).TokenFile != "" || !c.Interactive() {
 		return nil, nil, was
 	}
 	p, err := operator.CurrentPlane(c)

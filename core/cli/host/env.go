@@ -54,7 +54,7 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
 	log := hclog.NewNullLogger()
-	if c.Bool("verbose") {
+	if operator.GlobalsOf(c).Verbose {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
 	}
 	e.catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
@@ -65,7 +65,7 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 
 // notef prints a message only if -v is set.
 func (e *env) notef(format string, args ...any) {
-	if e.call.Bool("verbose") {
+	if operator.GlobalsOf(e.call).Verbose {
 		e.call.Notef(format, args...)
 	}
 }

@@ -42,7 +42,7 @@ func installMany(ctx context.Context, e *env, p *operator.Plane, client *planecl
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
-	return manyHosts.Over(ctx, e.call, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+	return manyHosts.Over(ctx, e.call, fanout.Pace{DryRun: e.call.Bool("dry-run"), Parallel: e.call.Int("parallel"), MaxFailed: e.call.Int("max-failed")}, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if at.Bool("dry-run") {
 			return r.preview(ctx, at, todo[at.Name])
 		}

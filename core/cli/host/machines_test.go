@@ -13,8 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -109,7 +107,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		var shown []string
 		in := &install.Env{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}
 		attempts := 0
-		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "update", Flags: []cli.Flag{&cli.BoolFlag{Name: "wait"}, command.DurationFlag("timeout", "", time.Minute)},
+		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "update", Flags: command.Flags{command.Bool(nil, "wait", ""), command.Duration(nil, "timeout", time.Minute, "")},
 			Run: func(ctx context.Context, c *command.Call) error {
 				_, err := whenIdle(ctx, c, in, func(context.Context) (*wire.Install, error) {
 					in.Report(wire.Step{Name: "connect", Status: wire.StepOK})

@@ -12,6 +12,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
 )
@@ -38,7 +39,7 @@ const patience = 200 * time.Millisecond
 const maxText = 72
 
 func newProgress(c *command.Call) *progress {
-	return &progress{w: c.Stderr, quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), c.Bool("verbose"))}
+	return &progress{w: c.Stderr, quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), operator.GlobalsOf(c).Verbose)}
 }
 
 // moves reports whether to show an animated progress line. -v disables the line, because verbose messages

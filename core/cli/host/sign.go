@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/hiddeco/sshsig"
-	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/artifact"
@@ -27,7 +26,7 @@ import (
 func signStatementCommand(b Build) *command.Command {
 	return &command.Command{
 		Name: "sign-statement", Summary: "read a statement about the plane from standard input, and sign it", Hidden: true,
-		Flags: []cli.Flag{&cli.StringFlag{Name: "key", Usage: "private key `FILE`, or the public half of a key that the ssh-agent holds"}},
+		Flags: command.Flags{command.String(nil, "key", "", "private key `FILE`, or the public half of a key that the ssh-agent holds")},
 		Run: func(ctx context.Context, c *command.Call) error {
 			text, err := io.ReadAll(io.LimitReader(c.Input(), wire.MaxStatement+1))
 			if err != nil {
@@ -74,7 +73,7 @@ func signStatementCommand(b Build) *command.Command {
 func signChangeCommand(b Build) *command.Command {
 	return &command.Command{
 		Name: "sign-change", Args: "METHOD PATH SHA256 NONCE", Summary: "sign a request to the plane", Hidden: true, Min: 4, Max: 4,
-		Flags: append(command.JSONFlags(false), &cli.BoolFlag{Name: "touch", Usage: "use a security key"}),
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "touch", "use a security key")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			change, nonce := wire.Change{Method: c.Arg(0), Path: c.Arg(1)}, c.Arg(3)
 			n, err := hex.Decode(change.Body[:], []byte(c.Arg(2)[:min(len(c.Arg(2)), 2*len(change.Body))]))

@@ -25,8 +25,6 @@ import (
 	"io"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -113,25 +111,6 @@ type Outcome struct {
 
 // Do performs the command on one machine.
 type Do func(ctx context.Context, o *One) (Outcome, error)
-
-// Selectors returns the flags that select machines instead of a MACHINE argument.
-func Selectors() []ufcli.Flag {
-	return append(SelectFlags(), &ufcli.BoolFlag{Name: "all", Usage: "select every machine"})
-}
-
-// Flags returns the flags of a command that can run on many machines.
-func (s Spec) Flags() []ufcli.Flag {
-	f := Selectors()
-	if s.Destructive {
-		f = append(f, &ufcli.BoolFlag{Name: "yes", Usage: "confirm the command when you use a selector or --all"})
-	}
-	f = append(f, &ufcli.BoolFlag{Name: "dry-run", Usage: "only list the machines"})
-	if s.Cheap {
-		return append(f, &ufcli.IntFlag{Name: "max-failed", Usage: "stop after `N` failures; 0 means no limit"})
-	}
-	return append(f, &ufcli.IntFlag{Name: "parallel", Usage: "work on `N` machines at once", Value: DefaultParallel},
-		&ufcli.IntFlag{Name: "max-failed", Usage: "skip the remaining machines after `N` failures; 0 means no limit"})
-}
 
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{

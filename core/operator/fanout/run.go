@@ -26,25 +26,25 @@ type Done struct {
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
 func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
-	if c.Bool("dry-run") {
+	if s.DryRun {
 		do, table = s.wouldDo, nil
 	}
 	if !s.Many() {
 		return s.single(ctx, c, machines[0], do)
 	}
-	r := &run{sel: s, call: c, results: make([]result, len(machines)), table: table, dry: c.Bool("dry-run"), jsonl: c.Bool("jsonl")}
+	r := &run{sel: s, call: c, results: make([]result, len(machines)), table: table, dry: s.DryRun, jsonl: c.JSONLines}
 	return r.all(ctx, machines, do)
 }
 
 // Over is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
 // output format defaults to JSON Lines.
-func (s Spec) Over(ctx context.Context, c *command.Call, machines []Machine, do Do) error {
-	if c.Int("parallel") < 1 || c.Int("max-failed") < 0 {
-		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
+func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []Machine, do Do) error {
+	if err := pace.check(false); err != nil {
+		return err
 	}
-	sel := &Selection{spec: s}
-	r := &run{sel: sel, call: c, results: make([]result, len(machines)), dry: c.Bool("dry-run"),
-		jsonl: c.Bool("jsonl") || !c.Bool("json") && !command.IsTerminal(c.Stdout)}
+	sel := &Selection{Pace: pace, spec: s}
+	r := &run{sel: sel, call: c, results: make([]result, len(machines)), dry: pace.DryRun,
+		jsonl: c.JSONLines || !c.JSON && !command.IsTerminal(c.Stdout)}
 	if r.dry && !s.Previews {
 		do = sel.wouldDo
 	}
@@ -74,7 +74,7 @@ type resultDoc struct {
 func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do Do) error {
 	o := Alone(c, m)
 	flush := func() error { return nil }
-	streams := s.spec.Streams && c.Bool("jsonl")
+	streams := s.spec.Streams && c.JSONLines
 	if streams {
 		out, errOut := &lines{render: outputs(m, wire.StreamStdout), out: c.Stdout.Raw()}, &lines{render: outputs(m, wire.StreamStderr), out: c.Stdout.Raw()}
 		o.Out, o.Err = out, errOut
@@ -85,7 +85,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do D
 		return ferr
 	}
 	res := s.result(m, what, err)
-	if c.Bool("dry-run") {
+	if s.DryRun {
 		res.Status = wire.StatusDryRun
 	}
 	var printed error
@@ -171,7 +171,7 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 	case r.dry:
 		group.SetLimit(1) // run sequentially, so that a dry run prints its results in order
 	case !r.sel.spec.Cheap:
-		group.SetLimit(r.call.Int("parallel"))
+		group.SetLimit(r.sel.Parallel)
 	}
 	for i, m := range machines {
 		group.Go(func() error {
@@ -204,7 +204,7 @@ func (r *run) stopped(ctx context.Context) bool {
 }
 
 func (r *run) tooMany() bool {
-	n := r.call.Int("max-failed")
+	n := r.sel.MaxFailed
 	return n > 0 && r.sum.Failed >= n
 }
 
@@ -323,7 +323,7 @@ func (r *run) finish(i int, m Machine, what Outcome, err error) {
 	switch {
 	case r.jsonl:
 		r.print(appendJSON(nil, res))
-	case r.call.Bool("json"):
+	case r.call.JSON:
 	case r.sel.spec.Streams && !r.dry:
 		r.show(r.results[i])
 	default:
@@ -381,7 +381,7 @@ func (r *run) conclude(ctx context.Context) error {
 	switch {
 	case r.jsonl:
 		r.print(appendJSON(nil, r.sum))
-	case r.call.Bool("json"):
+	case r.call.JSON:
 		doc := wire.Results{Schema: wire.SchemaResults, Results: []wire.Result{}, OK: r.sum.OK, Failed: r.sum.Failed, NotBegun: r.sum.NotBegun}
 		for _, res := range r.results {
 			doc.Results = append(doc.Results, res.res)

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -15,64 +13,6 @@ import (
 	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
-
-// SelectFlags returns the flags that select machines by labels or state.
-func SelectFlags() []ufcli.Flag {
-	return []ufcli.Flag{
-		&ufcli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select by labels, `K=V,K2!=V2`"},
-		&ufcli.StringFlag{Name: "owner", Usage: "select the machines of `PERSON`"},
-		&ufcli.StringFlag{Name: "presence", Usage: "select by presence `STATE`: present, absent or never"},
-		&ufcli.StringFlag{Name: "lifecycle", Usage: "select by lifecycle `STATE`: running, stopped, unknown or never"},
-		&ufcli.StringFlag{Name: "readiness", Usage: "select by readiness `STATE`: ready, blocked or unknown"},
-		&ufcli.StringFlag{Name: "blocker", Usage: "select by the `CODE` of a blocker"},
-		&ufcli.StringFlag{Name: "agent-version", Usage: "select by the `VERSION` of the agent"},
-		&ufcli.BoolFlag{Name: "accepting", Usage: "select the machines that accept work"},
-	}
-}
-
-// Filter builds a machine filter from the flags that SelectFlags defines.
-func Filter(c *command.Call) (wire.MachineFilter, error) {
-	var f wire.MachineFilter
-	var given []string // the flags that are set; calling IsSet for each flag would be slow
-	for _, level := range c.Lineage() {
-		given = append(given, level.LocalFlagNames()...)
-	}
-	for _, one := range []struct {
-		flag    string
-		value   *string
-		allowed []string
-	}{
-		{"selector", &f.Selector, nil},
-		{"presence", &f.Presence, []string{wire.Present, wire.Absent, wire.Never}},
-		{"lifecycle", &f.Lifecycle, []string{wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever}},
-		{"readiness", &f.Readiness, []string{wire.Ready, wire.Blocked, wire.ReadinessUnknown}},
-		{"owner", &f.Owner, nil},
-		{"blocker", &f.Blocker, nil},
-		{"agent-version", &f.AgentVersion, nil},
-	} {
-		if one.flag == "selector" { // repeated -l flags are combined with AND
-			*one.value = strings.Join(c.StringSlice(one.flag), ",")
-		} else {
-			*one.value = c.String(one.flag)
-		}
-		switch {
-		case !slices.Contains(given, one.flag):
-		case one.allowed != nil && !slices.Contains(one.allowed, *one.value):
-			return f, fault.Usagef("--%s must be one of %s, not %q", one.flag, strings.Join(one.allowed, ", "), *one.value)
-		case *one.value == "":
-			// Reject an empty value. It may come from an unset shell variable, and would select every machine.
-			return f, fault.Usagef("--%s is empty", one.flag).WithHint("give it a value, or use --all to select every machine")
-		}
-	}
-	if slices.Contains(given, "accepting") {
-		accepting := c.Bool("accepting")
-		f.Accepting = &accepting
-	}
-	if _, err := wire.ParseSelector(f.Selector); err != nil {
-		return f, fault.Usagef("--selector: %s", err)
-	}
-	return f, nil
-}
 
 // CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
 func CheckWord(word string) error {
@@ -90,6 +30,8 @@ func CheckWord(word string) error {
 type Selection struct {
 	// Rest holds the arguments after MACHINE, if Spec.Trailing is set.
 	Rest []string
+	// Pace can be changed until Each is called.
+	Pace
 
 	spec   Spec
 	filter wire.MachineFilter
@@ -112,7 +54,9 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	if err != nil {
 		return nil, err
 	}
-	sel := &Selection{spec: s, filter: f, all: c.Bool("all"), words: c.Args}
+	var o options
+	c.Bind(s.flags(&o))
+	sel := &Selection{Pace: o.Pace, spec: s, filter: f, all: o.all, words: c.Args}
 	switch {
 	case sel.all && f != (wire.MachineFilter{}):
 		return nil, fault.Usagef("--all and selectors exclude each other")
@@ -130,17 +74,18 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 			return nil, err
 		}
 	}
-	if !s.Cheap && c.Int("parallel") < 1 || c.Int("max-failed") < 0 {
-		return nil, fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
+	if err := o.check(s.Cheap); err != nil {
+		return nil, err
 	}
-	if s.Destructive && sel.bySelector() && !c.Bool("yes") && !c.Bool("dry-run") {
+	if s.Destructive && sel.bySelector() && !o.yes && !o.DryRun {
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").WithHint("--dry-run lists the selected machines")
 	}
 	if !s.Several && !sel.bySelector() {
-		for _, name := range []string{"parallel", "max-failed"} {
-			if c.Given(name) {
-				return nil, fault.Usagef("--%s needs a selector or --all", name)
-			}
+		switch {
+		case o.ParallelGiven:
+			return nil, fault.Usagef("--parallel needs a selector or --all")
+		case o.MaxFailedGiven:
+			return nil, fault.Usagef("--max-failed needs a selector or --all")
 		}
 	}
 	return sel, nil

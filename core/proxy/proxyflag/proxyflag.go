@@ -7,8 +7,6 @@ import (
 	"io"
 	"strings"
 
-	ufcli "github.com/urfave/cli/v2"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/proxy"
@@ -17,16 +15,16 @@ import (
 )
 
 // With appends the proxy flags, which Read parses.
-func With(flags []ufcli.Flag) []ufcli.Flag {
+func With(flags command.Flags) command.Flags {
 	return append(flags,
-		&ufcli.StringFlag{Name: "proxy", Usage: "`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment"},
-		&ufcli.StringFlag{Name: "proxy-file", Usage: "`FILE` with a proxy URL that contains a password, or - for standard input"},
-		&ufcli.StringFlag{Name: "no-proxy", Usage: "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment"})
+		command.String(nil, "proxy", "", "`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment"),
+		command.String(nil, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input"),
+		command.String(nil, "no-proxy", "", "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment"))
 }
 
 // Force returns the --force flag, which stores a proxy setting without testing it.
-func Force() ufcli.Flag {
-	return &ufcli.BoolFlag{Name: "force", Usage: "store the setting even if the plane does not answer"}
+func Force() command.Flag {
+	return command.Bool(nil, "force", "store the setting even if the plane does not answer")
 }
 
 // Read parses the proxy flags. If "required" is true, it is an error to omit them.

@@ -1,0 +1,147 @@
+package command
+
+import (
+	"errors"
+	"flag"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// parseFlags reads the values of the flags from the command line and the environment.
+//
+// It uses the flag types from urfave/cli, but avoids cli.App.Run, which needs text/template for its help
+// pages. Linking text/template makes the linker keep every exported method in the program, which would cost
+// agentd about 2 MB of memory.
+func (inv *invocation) parseFlags() (values *cli.Context, sources map[string]Source, err error) {
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	sources = map[string]Source{}
+	for _, f := range inv.flags {
+		if f.kind == stringsFlag {
+			set.Var(&list{keepSpace: f.keepSpace}, f.name, "")
+			continue
+		}
+		defined := f.define()
+		if err := defined.Apply(set); err != nil {
+			return nil, nil, errors.New(misuse(err, inv.flags))
+		}
+		if defined.IsSet() {
+			sources[f.name] = FromVariable
+		}
+	}
+	if err := set.Parse(inv.normal); err != nil {
+		return nil, nil, errors.New(misuse(err, inv.flags))
+	}
+	set.Visit(func(f *flag.Flag) { sources[f.Name] = FromCommandLine })
+	return cli.NewContext(nil, set, nil), sources, nil
+}
+
+// define returns the flag as urfave/cli declares it. It has no alias, because resolve has replaced aliases already.
+func (f *Flag) define() cli.Flag {
+	var variables []string
+	if f.variable != "" {
+		variables = []string{f.variable}
+	}
+	switch f.kind {
+	case boolFlag:
+		return &cli.BoolFlag{Name: f.name, EnvVars: variables}
+	case intFlag:
+		initial, _ := strconv.ParseInt(f.initial, 10, 64) // "" means 0
+		return &cli.Int64Flag{Name: f.name, EnvVars: variables, Value: initial}
+	case durationFlag:
+		initial, _ := ParseSpan(f.initial) // "" means 0
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &span{initial}}
+	case choiceFlag:
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.initial, f.allowed}}
+	}
+	return &cli.StringFlag{Name: f.name, EnvVars: variables, Value: f.initial}
+}
+
+// formatInt returns a default as the help shows it. The help does not show 0.
+func formatInt(n int64) string {
+	if n == 0 {
+		return ""
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// list is the value of a Strings flag. Unlike the library's own value, it does not split at commas. It has no default
+// and reads no environment variable.
+type list struct {
+	values    []string
+	keepSpace bool
+}
+
+func (l *list) Set(value string) error {
+	if !l.keepSpace {
+		value = strings.TrimSpace(value)
+	}
+	l.values = append(l.values, value)
+	return nil
+}
+
+func (l *list) String() string { return strings.Join(l.values, " ") }
+func (l *list) Get() any       { return l.values }
+
+// Source says where the value of a flag comes from.
+type Source int
+
+// Values of Source. A later one has priority over an earlier one.
+const (
+	FromDefault Source = iota
+	FromConfig
+	FromVariable
+	FromCommandLine
+)
+
+// Bind sets the variables of the flags to their values in this call. A command's own flags are bound before it runs.
+// Bind is for a package that declares a group of flags for many commands, and reads the group itself. If the command
+// lacks one of the flags, its variable stays as it is.
+func (c *Call) Bind(flags Flags) {
+	for _, f := range flags {
+		if c.line == nil || !c.line.flags.has(f.name) {
+			continue
+		}
+		f.store(c.values)
+		if f.set != nil {
+			*f.set = c.sources[f.name] >= FromConfig
+		}
+		if f.given != nil {
+			*f.given = c.sources[f.name] >= FromVariable
+		}
+		if f.typed != nil {
+			*f.typed = c.sources[f.name] == FromCommandLine
+		}
+	}
+}
+
+// Setting is the value of a flag in one call, as text.
+type Setting struct {
+	Flag     string
+	Variable string // the flag's environment variable, if it has one
+	Value    string
+	Source   Source
+}
+
+// Settings returns the value of each flag, and where that value comes from.
+func (c *Call) Settings(flags Flags) []Setting {
+	all := make([]Setting, len(flags))
+	for i, f := range flags {
+		all[i] = Setting{Flag: f.name, Variable: f.variable, Value: c.values.String(f.name), Source: c.sources[f.name]}
+	}
+	return all
+}
+
+// FirstGiven returns the first of the flags that the command line or the environment sets, as in "--name". It
+// returns "" if there is none.
+func (c *Call) FirstGiven(flags Flags) string {
+	i := slices.IndexFunc(flags, func(f Flag) bool { return c.sources[f.name] >= FromVariable })
+	if i < 0 {
+		return ""
+	}
+	return dashed(flags[i].name)
+}

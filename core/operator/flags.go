@@ -1,0 +1,71 @@
+package operator
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// Globals holds the values of the flags that every fleet command accepts.
+type Globals struct {
+	Plane      string
+	CAPin      string
+	CAPinTyped bool // --ca-pin is on the command line
+	TokenFile  string
+	Updates    string
+	NoMux      bool
+	Verbose    bool
+}
+
+// CommonFlags returns the flags that every fleet command accepts. GlobalsOf returns their values.
+func CommonFlags() command.Flags { return new(Globals).flags() }
+
+// GlobalsOf returns the values of CommonFlags in a call.
+func GlobalsOf(c *command.Call) Globals {
+	var g Globals
+	c.Bind(g.flags())
+	return g
+}
+
+func (g *Globals) flags() command.Flags {
+	return command.Flags{
+		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE"),
+		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").WasTyped(&g.CAPinTyped),
+		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE"),
+		command.NoInputFlag().Env("FLEET_NO_INPUT"),
+		command.Bool(&g.NoMux, "no-mux", "share no SSH connection with other commands").Env("FLEET_NO_MUX"),
+		command.Choice(&g.Updates, "updates", UpdatesOnConnect, "`WHEN` to update machines automatically: on-connect, notice or never",
+			UpdatesOnConnect, UpdatesNotice, UpdatesNever).Env("FLEET_UPDATES"),
+		command.Bool(&g.Verbose, "verbose", "print more details on standard error").Alias("v").Env("FLEET_VERBOSE"),
+	}
+}
+
+const planeFlag = "plane"
+
+// Values of --updates. They apply when a person connects to a machine whose agent is older than
+// the newest artifact on the person's computer (R4).
+const (
+	UpdatesOnConnect = "on-connect" // update the machine, unless a session runs there
+	UpdatesNotice    = "notice"     // only report that a newer version exists
+	UpdatesNever     = "never"
+)
+
+// SSHFlags returns the ssh flags that every command with a HOST argument accepts. Paths stay as they were typed. Call
+// Absolute before the values are stored in a link, which must work from any directory.
+func SSHFlags(into *sshconfig.Flags) command.Flags {
+	return command.Flags{
+		command.String(&into.ConfigFile, "F", "", "ssh configuration `FILE`"),
+		command.Strings(&into.Identities, "i", "identity `FILE`; may be given more than once"),
+		command.String(&into.Jump, "J", "", "jump `HOST`"),
+		command.Int(&into.Port, "p", 0, "`PORT`"),
+		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
+	}
+}
+
+// SSHOptions returns the values of SSHFlags, with all paths made absolute.
+func SSHOptions(c *command.Call) sshconfig.Flags { return SSHOptionsAsGiven(c).Absolute() }
+
+// SSHOptionsAsGiven returns the values of SSHFlags with paths as they were typed.
+func SSHOptionsAsGiven(c *command.Call) (f sshconfig.Flags) {
+	c.Bind(SSHFlags(&f))
+	return f
+}
