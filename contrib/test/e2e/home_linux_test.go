@@ -79,12 +79,12 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	w.nothing(h1, "dana", "find ~ -name 'fleet-agent*'")
 }
 
-// If two hosts share a home, the released version of fleet registers only one service for both, and the second
+// If two hosts share a home, the first release of fleet registers only one service for both, and the second
 // install takes that service over. The fleet built from this tree must give each host its own service.
 func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Need(t, "../../.."))
+	before := newWorldOf(t, released.First.Need(t).Bin)
 	h1, h2 := before.host(lab.HostSpec{}), before.host(lab.HostSpec{Name: "h2"})
 	if err := h1.ShareHome("dana", h2); err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ func newStation(t *testing.T) *station {
 	// Turn off the indexing of manual pages, because it is slow. Also remove dpkg's configuration, because in
 	// container images it excludes manual pages.
 	s.as("root", "rm -f /var/lib/man-db/auto-update /etc/dpkg/dpkg.cfg.d/*")
-	s.local("cp", "-R", released.Need(t, "../../.."), s.h.Root()+"/root/released")
+	s.local("cp", "-R", released.First.Need(t).Bin, s.h.Root()+"/root/released")
 	s.local("cp", "contrib/units/planed.service", s.h.Root()+"/root/")
 	s.before = s.newFiles()
 	return s
@@ -130,7 +130,7 @@ systemctl reenable planed`)
 version=$(fleet version | cut -d' ' -f2)
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
 fleet exec box -- true
-fleet show box --json | grep -F `+released.Commit[:7]+`
+fleet show box --json | grep -F `+released.First.Name()+`
 fleet update box
 test "$(fleet exec box -- sh -c '"$FLEET_AGENTD" version')" = "agentd $version"`)
 }
@@ -222,7 +222,7 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 	install := []string{"-C", s.dir, "-u", "FLEET_SIGN_KEY", destination, "PREFIX=/usr/local", "PLATFORMS=linux-" + runtime.GOARCH, "XDG_STATE_HOME=" + s.dir + "/my state", "./install.sh"}
 	for url, want := range map[string]string{
 		"--upload-pack=x": "usage:", "file://" + s.dir + "/nothing": "cannot clone", "file://" + checkout + "#nothing": "no branch, tag or commit nothing",
-		checkout + "#" + released.Commit: "not a version of fleet that has make install",
+		checkout + "#" + released.First.Commit: "not a version of fleet that has make install",
 	} {
 		if out, err := exec.CommandContext(t.Context(), "env", append(install, url)...).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("install.sh %s: want %q, got %v: %s", url, want, err, out)

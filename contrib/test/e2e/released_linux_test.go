@@ -17,8 +17,13 @@ import (
 // state files.
 func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 	t.Parallel()
+	released.Each(t, released.All, testReleasedProgramsAndDataWork)
+}
+
+func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
+	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Need(t, "../../.."))
+	before := newWorldOf(t, release.Need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box", "--label", "env=prod")
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
@@ -52,13 +57,18 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 			if out := w.must("fleet", "sessions", "box", "--json"); !strings.Contains(out, session.ID) {
 				t.Errorf("%s, %s: the session is not listed: %s", when, name, out)
 			}
+			if release != released.First { // the first release has no orders
+				w.must("fleet", "order", "submit", "box", "--wait", "--", "true")
+			}
 			w.must("fleet", "audit", "verify")
 		}
 	}
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	both("with the released plane and agent")
 
-	now.checkNewCommandsWithOldAgent(h)
+	if release == released.First {
+		now.checkNewCommandsWithOldAgent(h)
+	}
 
 	before.stopPlane()
 	now.startPlane()

@@ -60,11 +60,11 @@ func BenchmarkOrderStart(b *testing.B) {
 }
 
 // BenchmarkIdleAgent compares the memory and CPU time of two idle agents: the agentd that `make artifacts` has built,
-// and the released one. Probe processes are not counted. One iteration takes a minute.
+// and that of the latest release. Probe processes are not counted. One iteration takes a minute.
 func BenchmarkIdleAgent(b *testing.B) {
 	w, pids := defaultWorld(b), map[string]int{}
-	for name, root := range map[string]string{"new": "../../..", "released": filepath.Dir(released.Need(b, "../../.."))} {
-		w.agentd = withoutBlockers(b, filepath.Join(root, ".cache/cross/linux-"+runtime.GOARCH))
+	for name, dir := range map[string]string{"new": "../../../.cache/cross/linux-" + runtime.GOARCH, "released": released.Latest.Need(b).AgentDir} {
+		w.agentd = withoutBlockers(b, dir)
 		pids[name] = w.agentForOrders(name).process.cmd.Process.Pid
 	}
 	time.Sleep(30 * time.Second) // wait until the new agents have rotated their credentials and reported their readiness

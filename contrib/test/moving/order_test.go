@@ -97,12 +97,17 @@ func (w *world) agentForOrders(name string) *agent {
 	return a
 }
 
-// An order must run only once, and the plane must learn how it ended, although the plane and agentd are
-// killed while the order runs.
-func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
-	t.Parallel()
-	w := newWorldOf(t, "planed", withoutBlockers(t, bin))
-	a := w.agentForOrders("box")
+// job is an order whose command runs until the test lets it finish, and then exits with the code 3.
+type job struct {
+	w    *world
+	path string // of the order at the plane
+	file string // FILE.ran gets a line for each start of the command, and the command ends when FILE.end exists
+}
+
+// submit signs an order for the machine and submits it. agentd need not run.
+func (a *agent) submit(id string) *job {
+	w, t := a.w, a.w.t
+	t.Helper()
 	address, err := order.ParseAddress(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
 	if err != nil {
 		t.Fatal(err)
@@ -111,10 +116,12 @@ func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
 	if err != nil {
 		t.Fatal(err)
 	}
-
-	ran, stop := w.root+"/ran", w.root+"/stop"
-	o := &wire.Order{Schema: wire.SchemaOrderText, ID: "job", Machine: w.show("box").ID, Audience: address.Audience, Recipient: address.Recipient,
-		Argv:     []wire.Exact{"sh", "-c", wire.Exact("echo run >>" + ran + "; until [ -e " + stop + " ]; do sleep 0.05; done; exit 3")},
+	machine := w.show(a.name).ID
+	j := &job{w: w, path: wire.PathOrders + "/" + machine + "/" + id, file: w.root + "/" + a.name + "/" + id}
+	// The command also ends when FILE.ran is removed, so that it does not outlive a failed test.
+	const script = `echo run >>"$0.ran"; while [ -e "$0.ran" ] && [ ! -e "$0.end" ]; do sleep 0.05; done; exit 3`
+	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: address.Audience, Recipient: address.Recipient,
+		Argv:     []wire.Exact{"sh", "-c", script, wire.Exact(j.file)},
 		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	text, err := o.Text()
 	if err != nil {
@@ -131,31 +138,54 @@ func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
 	if _, err := w.ask("POST", wire.PathOrders, s); err != nil {
 		t.Fatal(err)
 	}
-	at := wire.PathOrders + "/" + o.Machine + "/" + o.ID
-	var got wire.OrderRecord
-	reaches := func(state string) {
-		t.Helper()
-		w.poll("the order to be "+state, func() error {
-			var err error
-			if got, err = w.ask("GET", at, nil); err == nil && got.State != state {
-				err = fmt.Errorf("it is %s %s %v", got.State, got.Code, got.WaitsFor)
-			}
-			return err
-		})
+	return j
+}
+
+// reaches waits until the plane shows the order in the given state.
+func (j *job) reaches(state string) (got wire.OrderRecord) {
+	j.w.t.Helper()
+	j.w.poll(j.path+" to be "+state, func() error {
+		var err error
+		got, err = j.w.ask("GET", j.path, nil)
+		if err == nil && got.State != state {
+			err = fmt.Errorf("it is %s %s %v", got.State, got.Code, got.WaitsFor)
+		}
+		return err
+	})
+	return got
+}
+
+// finish lets the command end.
+func (j *job) finish() {
+	j.w.t.Helper()
+	if err := os.WriteFile(j.file+".end", nil, 0o600); err != nil {
+		j.w.t.Fatal(err)
 	}
-	reaches(wire.OrderRunning)
+}
+
+// ranOnce waits until the plane knows the command's exit code, and checks that the command has started only once.
+func (j *job) ranOnce() {
+	j.w.t.Helper()
+	if got := j.reaches(wire.OrderDone); got.Exit == nil || *got.Exit != 3 {
+		j.w.t.Errorf("%+v", got)
+	}
+	if starts := readFile(j.w.t, j.file+".ran"); starts != "run\n" {
+		j.w.t.Errorf("%s ran like this: %q", j.path, starts)
+	}
+}
+
+// An order must run only once, and the plane must learn how it ended, although the plane and agentd are
+// killed while the order runs.
+func TestOrderEndsAlthoughPlaneAndAgentAreKilled(t *testing.T) { // R38
+	t.Parallel()
+	w := newWorldOf(t, "planed", withoutBlockers(t, bin))
+	a := w.agentForOrders("box")
+	j := a.submit("job")
+	j.reaches(wire.OrderRunning)
 	w.plane.end(syscall.SIGKILL)
 	a.stop()
-	if err := os.WriteFile(stop, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	j.finish()
 	w.serve()
 	a.start()
-	reaches(wire.OrderDone)
-	if got.Exit == nil || *got.Exit != 3 {
-		t.Errorf("%+v", got)
-	}
-	if b := readFile(t, ran); b != "run\n" {
-		t.Errorf("the order ran like this: %q", b)
-	}
+	j.ranOnce()
 }

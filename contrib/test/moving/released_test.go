@@ -1,30 +1,30 @@
 package moving_test
 
 import (
-	"path/filepath"
-	"runtime"
+	"path"
+	"strings"
+	"syscall"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
 
 // TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, once with the released
 // plane and the new agent, and once with the new plane and the released agent.
 func TestMTLSWorksWithReleasedPrograms(t *testing.T) { // R27
-	if testing.Short() {
-		t.Skip("building the released programs takes too long for -short")
-	}
-	dir, err := filepath.Abs(released.Need(t, "../../.."))
-	if err != nil {
-		t.Fatal(err)
-	}
-	agentd := filepath.Join(dir, "../.cache/cross/linux-"+runtime.GOARCH, "agentd")
+	released.Each(t, released.All, testMTLSWorksWithReleasedPrograms)
+}
+
+func testMTLSWorksWithReleasedPrograms(t *testing.T, release released.Release) {
+	t.Parallel()
+	old := release.Need(t)
 	for name, w := range map[string]func(*testing.T, ...string) *world{
 		"released plane": func(t *testing.T, flags ...string) *world {
-			return newWorldOf(t, filepath.Join(dir, "planed"), "agentd", flags...)
+			return newWorldOf(t, old.Planed(), "agentd", flags...)
 		},
-		"released agent": func(t *testing.T, flags ...string) *world { return newWorldOf(t, "planed", agentd, flags...) },
+		"released agent": func(t *testing.T, flags ...string) *world { return newWorldOf(t, "planed", old.Agentd(), flags...) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := w(t, "--mtls-listen", freeAddr(t))
@@ -44,4 +44,53 @@ func TestMTLSWorksWithReleasedPrograms(t *testing.T) { // R27
 			}
 		})
 	}
+}
+
+// TestOrdersSurviveChangeOfVersion replaces the plane or the agent while the machine has a finished, a running and a
+// waiting order. Each order must run once, and the plane must learn how it ended.
+func TestOrdersSurviveChangeOfVersion(t *testing.T) { // R38
+	t.Parallel()
+	released.Each(t, released.Since(released.Second), testOrdersSurviveChangeOfVersion)
+}
+
+func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
+	old := release.Need(t)
+	oldAgent, newAgent := withoutBlockers(t, old.AgentDir), withoutBlockers(t, bin)
+	w := newWorldOf(t, old.Planed(), oldAgent)
+	a := w.agentForOrders("box")
+	var ids []string
+	for _, step := range []struct{ name, planed, agentd string }{
+		{"upgrade-plane", "planed", oldAgent},
+		{"upgrade-agent", "planed", newAgent},
+		{"roll-back-plane", old.Planed(), newAgent},
+		{"roll-back-agent", old.Planed(), oldAgent},
+	} {
+		t.Log(step.name)
+		finished := a.submit(step.name + "-finished")
+		finished.finish()
+		finished.ranOnce()
+		running := a.submit(step.name + "-running")
+		running.reaches(wire.OrderRunning)
+		a.stop()
+		waiting := a.submit(step.name + "-waiting") // it is encrypted to the key in the journal
+		waiting.reaches(wire.OrderWaiting)
+		w.plane.end(syscall.SIGTERM)
+
+		w.planed, w.agentd = step.planed, step.agentd
+		w.serve()
+		a.start()
+		for _, j := range []*job{finished, running, waiting} {
+			j.finish()
+			j.ranOnce()
+			ids = append(ids, path.Base(j.path))
+		}
+		// Only the journal keeps a plane from running a finished order again.
+		journal := readFile(t, a.data+"/"+place.OrdersFile)
+		for _, id := range ids {
+			if !strings.Contains(journal, "/"+id+`"`) {
+				t.Errorf("%s: the journal has lost the order %s", step.name, id)
+			}
+		}
+	}
+	w.must(w.planed, "check", "--data", w.data)
 }

@@ -2,6 +2,7 @@ package released
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,14 +13,11 @@ import (
 	build "fleet.example/fleet/contrib/test/programs"
 )
 
-// TestReleasedProgramsRefuseLogWithRemovedEntries checks what docs/guides/audit.md says about `planed
-// audit prune`: after it, the released fleet cannot verify the audit log, and the released
+// TestFirstReleaseRefusesLogWithRemovedEntries checks what docs/guides/audit.md says about `planed
+// audit prune`: after it, the fleet of the first release cannot verify the audit log, and its
 // planed refuses to open the store.
-func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {
-	if testing.Short() {
-		t.Skip("building the released programs takes too long for -short")
-	}
-	old, now, dir := Need(t, "../../.."), t.TempDir(), t.TempDir()
+func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
+	old, now, dir := First.Need(t).Bin, t.TempDir(), t.TempDir()
 	if err := build.Build(now, nil, "planed", "fleet", "fleet-front", "fleet-host"); err != nil {
 		t.Fatal(err)
 	}
@@ -93,4 +91,40 @@ func TestReleasedProgramsRefuseLogWithRemovedEntries(t *testing.T) {
 		t.Errorf("the released planed says: exit %d: %s", exit, out)
 	}
 	must(now, "now", "planed", "check", "--data", data)
+}
+
+// TestPrunedLogWorksAcrossVersions upgrades a plane whose audit log a release has pruned, rolls it back and upgrades
+// it again. Each planed prunes the log further, and both versions of fleet must verify what remains.
+func TestPrunedLogWorksAcrossVersions(t *testing.T) {
+	Each(t, Since(Second), testPrunedLogWorksAcrossVersions)
+}
+
+func testPrunedLogWorksAcrossVersions(t *testing.T, release Release) {
+	old, now := release.Need(t), programs(t, "../../..")
+	w, plane, _ := newWorkstation(t, old.Bin)
+	w.must(old.Fleet(), "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
+	w.stop()
+	w.admitMany(4)
+	for round, dir := range []string{old.Bin, now, old.Bin, now} {
+		w.programs = dir
+		planed := filepath.Join(dir, "planed")
+		w.must(planed, "check", "--data", w.data)
+		w.start()
+		w.must(old.Fleet(), "label", fmt.Sprint("web-000", round), "changed=yes")
+		w.stop()
+		exported := filepath.Join(w.home, fmt.Sprint("audit", round))
+		w.must(planed, "audit", "export", "--data", w.data, exported)
+		w.must(planed, "audit", "prune", "--data", w.data, "--before", fmt.Sprint(round+2), "--exported", exported)
+		w.start()
+		for _, fleet := range []string{old.Fleet(), filepath.Join(now, "fleet")} {
+			if out := w.must(fleet, "audit", "verify"); !strings.Contains(out, fmt.Sprint("removed the entries up to ", round+1)) {
+				t.Errorf("round %d: %s says: %s", round, fleet, out)
+			}
+			if out := w.must(fleet, "ls", "-l", "changed=yes"); strings.Count(out, "web-") != round+1 {
+				t.Errorf("round %d: %s lists: %s", round, fleet, out)
+			}
+		}
+		w.stop()
+	}
+	w.must(filepath.Join(now, "planed"), "check", "--data", w.data)
 }

@@ -13,13 +13,14 @@ import (
 	"fleet.example/fleet/planed/store/bolt"
 )
 
-// The released planed does not support orders, but after a rollback it can open a store that contains some. These
+// After a rollback, a released planed opens a store that contains orders, even if it does not support them. These
 // orders must still be waiting after the released planed has used the store.
 func TestReleasedPlanedOpensStoreWithOrders(t *testing.T) {
-	if testing.Short() {
-		t.Skip("building the released programs takes too long for -short")
-	}
-	planed, data := filepath.Join(Need(t, "../../.."), "planed"), filepath.Join(t.TempDir(), "data")
+	Each(t, All, testReleasedPlanedOpensStoreWithOrders)
+}
+
+func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
+	planed, data := release.Need(t).Planed(), filepath.Join(t.TempDir(), "data")
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.CommandContext(t.Context(), planed, append(args, "--data", data)...).CombinedOutput(); err != nil {

@@ -1,5 +1,7 @@
-// Package released builds the programs of the released version. Tests use them to show that
-// later versions work with these programs and with their data.
+// Package released builds the programs of the released versions. Tests use them to show that later versions work
+// with these programs and with their data. It knows nothing of what the programs do.
+//
+// A new release is one more line in All.
 package released
 
 import (
@@ -11,58 +13,96 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"syscall"
+	"testing"
 )
 
-// Commit is the commit of the released version.
-const Commit = "d764ad5c439c97bcee815c7cfcad32d112020993"
-
-// version is the version number that is built into the programs.
-const version = "0.1.0-442-gd764ad5"
-
-// TB has the methods of testing.TB that Need calls.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Skipf(format string, args ...any)
-	Fatal(args ...any)
+// Release is a released version of fleet.
+type Release struct {
+	Commit  string // the full hash
+	Version string // the version number that is built into the programs
 }
 
-// Need returns the directory of the released programs (see Build). It skips the test if the
-// history of this clone does not contain the release.
-func Need(t TB, root string) string {
-	t.Helper()
-	if err := exec.CommandContext(t.Context(), "git", "-C", root, "cat-file", "-e", Commit).Run(); err != nil {
-		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", Commit[:7])
+// All has all releases, from the oldest to the latest.
+var All = []Release{
+	{Commit: "d764ad5c439c97bcee815c7cfcad32d112020993", Version: "0.1.0-442-gd764ad5"},
+	{Commit: "1edeeb834dac2cb6d1c1febd5c6dc24b85d6d6a8", Version: "0.1.0-1400-g1edeeb83"},
+}
+
+var (
+	// First is the oldest release. It writes plane.db in format 4, and has neither orders nor replicas.
+	First = All[0]
+	// Second adds orders, pruning of the audit log (plane.db format 5) and replicas (PostgreSQL schema 1).
+	Second = All[1]
+	// Latest is the release from which most people upgrade.
+	Latest = All[len(All)-1]
+)
+
+// Since returns oldest and all later releases. Tests use it for a feature that the earlier releases lack.
+func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }
+
+// Each runs test as a subtest for each of the releases.
+func Each(t *testing.T, releases []Release, test func(t *testing.T, release Release)) {
+	for _, release := range releases {
+		t.Run(release.Name(), func(t *testing.T) { test(t, release) })
 	}
-	dir, err := Build(t.Context(), root)
+}
+
+// Name returns the abbreviated commit, as it appears in the version number.
+func (r Release) Name() string { return r.Version[strings.LastIndex(r.Version, "-g")+len("-g"):] }
+
+// Programs has the absolute paths of the programs of a release, built for this computer's architecture.
+type Programs struct {
+	Bin      string // the directory with fleet, planed, their helper programs and an artifact
+	AgentDir string // the directory with the programs that the artifact installs on a Linux machine
+}
+
+// Fleet returns the path of fleet.
+func (p Programs) Fleet() string { return filepath.Join(p.Bin, "fleet") }
+
+// Planed returns the path of planed.
+func (p Programs) Planed() string { return filepath.Join(p.Bin, "planed") }
+
+// Agentd returns the path of agentd.
+func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
+
+// Need returns the programs of the release, and builds them if this checkout has not done so yet. It skips the test
+// with -short, and if the history of this clone does not contain the release.
+func (r Release) Need(t testing.TB) Programs {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("building the released programs takes too long for -short")
+	}
+	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
+		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())
+	}
+	top, err := exec.CommandContext(t.Context(), "git", "rev-parse", "--show-toplevel").Output()
 	if err != nil {
+		t.Fatal("cannot find the root of the checkout:", err)
+	}
+	root := strings.TrimSuffix(string(top), "\n")
+	dir := filepath.Join(root, ".cache", "released", r.Commit[:12])
+	if err := r.build(t.Context(), root, dir); err != nil {
 		t.Fatal(err)
 	}
-	return dir
+	return Programs{Bin: filepath.Join(dir, "bin"), AgentDir: filepath.Join(dir, ".cache", "cross", "linux-"+runtime.GOARCH)}
 }
 
-// Build builds the released programs and an artifact for this platform, and returns the
-// directory that contains them. root is the root of a checkout, whose history must contain
-// Commit. The result is kept in .cache of the checkout, so only the first call builds. The
-// artifact is signed with the key of the checkout, so that the checkout's own programs
-// accept it.
-func Build(ctx context.Context, root string) (string, error) {
-	root, err := filepath.Abs(root)
-	if err != nil {
-		return "", err
-	}
-	dir := filepath.Join(root, ".cache", "released", Commit[:12])
+// build builds the programs and an artifact in dir, unless an earlier call has done so. The artifact is signed with
+// the key of the checkout at root, so that the checkout's own programs accept it.
+func (r Release) build(ctx context.Context, root, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
+		return err
 	}
 	lock, err := os.Create(dir + ".lock")
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer lock.Close()
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", err
+		return err
 	}
 	sign := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), filepath.Join(".keys", "artifact-sign"))
 	if !filepath.IsAbs(sign) {
@@ -70,11 +110,11 @@ func Build(ctx context.Context, root string) (string, error) {
 	}
 	key, err := os.ReadFile(sign + ".pub")
 	if err != nil {
-		return "", fmt.Errorf("cannot read the public key for artifacts (run: make build): %w", err)
+		return fmt.Errorf("cannot read the public key for artifacts (run: make build): %w", err)
 	}
 	done := filepath.Join(dir, "done") // written when the build is complete; it contains the public key that verifies the artifact
 	if have, err := os.ReadFile(done); err == nil && bytes.Equal(have, key) {
-		return filepath.Join(dir, "bin"), nil
+		return nil
 	}
 	script := `set -eu
 git -C "$1" archive "$2" | tar -x -C "$3"
@@ -83,9 +123,9 @@ cp "$6" "$3/.keys/artifact-sign"
 cp "$6.pub" "$3/.keys/artifact-sign.pub"
 unset FLEET_SIGN_KEY
 make -C "$3" -s VERSION="$4" "$5"`
-	cmd := exec.CommandContext(ctx, "sh", "-c", script, "sh", root, Commit, dir, version, "artifact-linux-"+runtime.GOARCH, sign)
+	cmd := exec.CommandContext(ctx, "sh", "-c", script, "sh", root, r.Commit, dir, r.Version, "artifact-linux-"+runtime.GOARCH, sign)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("cannot build the released programs: %w: %s", err, out)
+		return fmt.Errorf("cannot build the programs of release %s: %w: %s", r.Name(), err, out)
 	}
-	return filepath.Join(dir, "bin"), os.WriteFile(done, key, 0o644)
+	return os.WriteFile(done, key, 0o644)
 }

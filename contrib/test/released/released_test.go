@@ -44,7 +44,7 @@ func crawl(t *testing.T, program string) map[string]page {
 	var visit func(words []string)
 	visit = func(words []string) {
 		cmd := exec.Command(program, append([]string{"help"}, words...)...)
-		cmd.Env = append(os.Environ(), "HOME="+t.TempDir())
+		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "PATH=") // the help lists the programs fleet-NAME on PATH
 		out, err := cmd.Output()
 		if err != nil {
 			return // there is no such help page: for some commands, only the released fleet-host has one
@@ -81,21 +81,20 @@ func programs(t *testing.T, root string) string {
 // TestCommandsAndFlagsStay compares the help of all programs with the help of the released ones. Every released
 // command and flag must still exist, because people's scripts use them.
 func TestCommandsAndFlagsStay(t *testing.T) {
-	if testing.Short() {
-		t.Skip("building the released programs takes too long for -short")
-	}
-	root := "../../.."
-	old := Need(t, root)
-	now := programs(t, root)
+	Each(t, All, testCommandsAndFlagsStay)
+}
+
+func testCommandsAndFlagsStay(t *testing.T, release Release) {
+	old, now := release.Need(t), programs(t, "../../..")
 	agent := t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", agent, "fleet.example/fleet/cmd/agentd").CombinedOutput(); err != nil {
 		t.Fatalf("cannot build agentd: %v: %s", err, out)
 	}
 	for name, programs := range map[string][2]string{
-		"fleet":      {filepath.Join(old, "fleet"), filepath.Join(now, "fleet")},
-		"fleet-host": {filepath.Join(old, "fleet-host"), filepath.Join(now, "fleet-host")},
-		"planed":     {filepath.Join(old, "planed"), filepath.Join(now, "planed")},
-		"agentd":     {filepath.Join(old, "../.cache/cross/linux-amd64/agentd"), filepath.Join(agent, "agentd")},
+		"fleet":      {old.Fleet(), filepath.Join(now, "fleet")},
+		"fleet-host": {filepath.Join(old.Bin, "fleet-host"), filepath.Join(now, "fleet-host")},
+		"planed":     {old.Planed(), filepath.Join(now, "planed")},
+		"agentd":     {old.Agentd(), filepath.Join(agent, "agentd")},
 	} {
 		before, after := crawl(t, programs[0]), crawl(t, programs[1])
 		if len(before) < 8 {

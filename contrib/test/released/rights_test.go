@@ -145,13 +145,10 @@ func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.P
 	return w, plane, key
 }
 
-// TestReleasedPlaneRefusesUnlockSince checks that fleet does not use --since with the released
-// plane. That plane would ignore the option and keep the keys that --since must remove.
-func TestReleasedPlaneRefusesUnlockSince(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds the released programs")
-	}
-	old, now := Need(t, "../../.."), programs(t, "../../..")
+// TestFirstReleaseRefusesUnlockSince checks that fleet does not use --since with the plane of the
+// first release. That plane would ignore the option and keep the keys that --since must remove.
+func TestFirstReleaseRefusesUnlockSince(t *testing.T) {
+	old, now := First.Need(t).Bin, programs(t, "../../..")
 	w, plane, key := newWorkstation(t, old)
 	fleet := filepath.Join(now, "fleet")
 	w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
@@ -165,13 +162,10 @@ func TestReleasedPlaneRefusesUnlockSince(t *testing.T) {
 }
 
 // TestChangesOfRightsWorkWithReleasedFleet changes who can log in to a plane of this version.
-// Right after a login, the released fleet can do this. An hour after the login, the released fleet
+// Right after a login, the fleet of the first release can do this. An hour after the login, it
 // tells the person to log in again. The new fleet signs the change instead and needs no new login.
 func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
-	if testing.Short() {
-		t.Skip("it builds the released programs")
-	}
-	old, now := Need(t, "../../.."), programs(t, "../../..")
+	old, now := First.Need(t).Bin, programs(t, "../../..")
 	w, plane, key := newWorkstation(t, now)
 	other := filepath.Join(w.home, "other")
 	second := ssh.FingerprintSHA256(newKey(t, other))
@@ -213,4 +207,19 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 	if out, exit := w.run(newFleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo2.invite")); exit != 4 || !strings.Contains(out, second) || !strings.Contains(out, "fleet login "+w.url+" --key FILE") {
 		t.Errorf("without the key: exit %d: %s", exit, out)
 	}
+}
+
+// TestSignedChangesWorkAcrossVersions changes who can log in an hour after the login, so fleet must sign the change.
+// The plane of each version must accept the signature of the other version's fleet.
+func TestSignedChangesWorkAcrossVersions(t *testing.T) { // R8
+	Each(t, Since(Second), func(t *testing.T, release Release) {
+		old, now := release.Need(t).Bin, programs(t, "../../..")
+		for planeDir, fleetDir := range map[string]string{old: now, now: old} {
+			w, plane, key := newWorkstation(t, planeDir)
+			fleet := filepath.Join(fleetDir, "fleet")
+			w.must(fleet, "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
+			w.age(key)
+			w.must(fleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo.invite"))
+		}
+	})
 }

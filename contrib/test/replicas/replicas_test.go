@@ -172,9 +172,7 @@ func TestRollingUpgradeToLaterSchema(t *testing.T) {
 
 	tr := w.startTraffic()
 	replace := func(r *replica, program string) {
-		r.end(syscall.SIGTERM)
-		r.program = program
-		r.start()
+		r.replace(program)
 		tr.flows()
 	}
 	replace(w.a, w.dir+"/planed")

@@ -91,11 +91,17 @@ func read(path string) string {
 
 // newWorld sets up a plane as docs/guides/replicas.md describes.
 func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
+	return newWorldOf(t, bin+"/planed", db, flags...)
+}
+
+// newWorldOf is like newWorld, but the given planed, such as a released one, creates the plane and its schema and
+// runs all replicas. To mix versions, call replica.replace.
+func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string) *world {
 	addr := must(port.Reserve())
 	w := &world{t: t, db: db, dir: must(os.MkdirTemp("", "fr")), url: "https://" + addr} // a short path, for the sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
 	for _, name := range []string{"a", "b", "c"} {
-		r := &replica{w: w, name: name, dir: w.dir + "/" + name, addr: must(port.Reserve()), program: bin + "/planed", flags: flags, network: pgtest.NewProxy(t, db.Server.Addr)}
+		r := &replica{w: w, name: name, dir: w.dir + "/" + name, addr: must(port.Reserve()), program: planed, flags: flags, network: pgtest.NewProxy(t, db.Server.Addr)}
 		r.url, w.all = "https://"+r.addr, append(w.all, r)
 		w.write(r.dir+".dsn", db.DSN(r.network.Addr)+"\n")
 		t.Cleanup(func() {
@@ -108,9 +114,9 @@ func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr, w.b.addr, w.c.addr)).Close)
 
 	var plane wire.Plane
-	w.ok(json.Unmarshal([]byte(w.must("planed", "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")), &plane))
+	w.ok(json.Unmarshal([]byte(w.must(planed, "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")), &plane))
 	w.pin = plane.CAPin
-	w.must("planed", "gate", "new", w.a.dir+"/gate")
+	w.must(planed, "gate", "new", w.a.dir+"/gate")
 	w.migrate(w.a.dir, w.a.dir+".dsn")
 	w.a.start()
 	for _, r := range w.all[1:] {
@@ -128,7 +134,7 @@ func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 func (w *world) migrate(dir, dsnFile string) {
 	w.t.Helper()
 	w.ok(swarm.Retry(w.t.Context(), func() error {
-		_, err := w.run("planed", "migrate", "--from", dir, "--postgres-dsn-file", dsnFile)
+		_, err := w.run(w.a.program, "migrate", "--from", dir, "--postgres-dsn-file", dsnFile)
 		return err
 	}))
 }
@@ -140,11 +146,16 @@ func (w *world) sql(statements string) string {
 	return out
 }
 
-// run returns the standard output of a program. An error contains its standard error.
+// run returns the standard output of a program, which is given by a path or by its name in bin. An error contains
+// its standard error.
 func (w *world) run(name string, args ...string) (string, error) {
+	program := name
+	if !filepath.IsAbs(name) {
+		program = filepath.Join(bin, name)
+	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(bin, name), args...)
+	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = []string{"HOME=" + w.dir, "PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_RUNTIME_DIR=" + w.dir, "FLEET_NO_MUX=1"}
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -196,6 +207,14 @@ func (r *replica) start() {
 	r.w.t.Helper()
 	r.launch()
 	r.answers(200)
+}
+
+// replace stops the replica and starts it again with another planed.
+func (r *replica) replace(planed string) {
+	r.w.t.Helper()
+	r.end(syscall.SIGTERM)
+	r.program = planed
+	r.start()
 }
 
 // answers waits until /healthz has the given status.
