@@ -81,16 +81,22 @@ func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, fo
 // to exit.
 var ErrSignal = fmt.Errorf("%w by a signal", context.Canceled)
 
+// ErrReadInterrupted means that a signal ended the wait for a file (see textfile.Open). The reader can notice the
+// signal before the command's context is canceled, so this error may be the only sign of it. A caller that skips
+// unreadable files must therefore return this error, and one that adds text must wrap it.
+var ErrReadInterrupted = fmt.Errorf("%w while a file was read", context.Canceled)
+
 // Of returns the Error in err's chain. If there is none, it returns an Error with
 // CodeCanceled for a canceled context, and with CodeFailure for everything else. The
-// message is always the whole text of err. Of(nil) returns nil.
+// message is always the whole text of err. Of(nil) returns nil. ErrReadInterrupted
+// counts as a canceled context, even if another Error wraps it.
 func Of(err error) *Error {
 	if err == nil {
 		return nil
 	}
 	var e *Error
 	switch {
-	case errors.As(err, &e):
+	case errors.As(err, &e) && !errors.Is(err, ErrReadInterrupted):
 		c := *e
 		c.Msg = err.Error()
 		return &c

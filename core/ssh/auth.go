@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/textfile"
@@ -37,13 +38,14 @@ type auth struct {
 	conn   net.Conn
 	closed bool
 
-	mu        sync.Mutex // protects the fields below
-	agent     agent.ExtendedAgent
-	files     map[string]keyFile
-	encrypted []string // key files with a passphrase
-	unused    []string // why each skipped key file was unusable
-	agentErr  error
-	offered   []string // the path or fingerprint of each offered key
+	mu          sync.Mutex // protects the fields below
+	agent       agent.ExtendedAgent
+	files       map[string]keyFile
+	encrypted   []string // key files with a passphrase
+	unused      []string // why each skipped key file was unusable
+	agentErr    error
+	interrupted bool     // a signal ended the read of a file, so the login must not go on
+	offered     []string // the path or fingerprint of each offered key
 }
 
 func (a *auth) close() {
@@ -62,7 +64,7 @@ func (a *auth) close() {
 //   - ssh's default key files
 //
 // As in ssh, a default key that the ssh-agent holds comes before the ssh-agent's other
-// keys.
+// keys. Unusable files are skipped. The only error is fault.ErrReadInterrupted.
 func (a *auth) signers() ([]ssh.Signer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -110,6 +112,9 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		addFiles()
 	}
 	out = a.acceptable(a.withCertificates(out))
+	if a.interrupted {
+		return nil, fault.ErrReadInterrupted
+	}
 	a.offered = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]
@@ -182,12 +187,16 @@ type keyFile struct {
 }
 
 // read returns a key file's content. It caches the result, because the file may be a pipe that can be read
-// only once.
+// only once. After a signal it reads no further file, because that file could block too.
 func (a *auth) read(path string) ([]byte, error) {
+	if a.interrupted {
+		return nil, fault.ErrReadInterrupted
+	}
 	f, ok := a.files[path]
 	if !ok {
 		f.text, f.err = textfile.ReadFile(path, maxKeyFile)
 		a.files[path] = f
+		a.interrupted = errors.Is(f.err, fault.ErrReadInterrupted)
 	}
 	return f.text, f.err
 }

@@ -267,6 +267,8 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 func (c *Conn) explain(err error) error {
 	text := strings.TrimPrefix(err.Error(), "ssh: handshake failed: ")
 	switch {
+	case errors.Is(err, fault.ErrReadInterrupted):
+		return fault.ErrReadInterrupted
 	case sshlogin.Refused(err) != nil, sshlogin.TooManyKeys(err):
 		return c.peer.Refused(text)
 	case c.Lost() != nil:

@@ -165,6 +165,10 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 		}
 		hint = fmt.Sprintf("%s: --trust %s accepts this evidence, so use that value instead", ev, ev.Kind)
 	}
+	why, err := seen.WhyNoEvidence(trust, time.Now())
+	if err != nil {
+		return "", err
+	}
 	return "", fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s, and --trust %s does not confirm it: %s",
-		seen.Place, hostkey.Describe(seen.Key), trust, seen.WhyNoEvidence(trust, time.Now())).WithHint("%s", hint)
+		seen.Place, hostkey.Describe(seen.Key), trust, why).WithHint("%s", hint)
 }

@@ -210,7 +210,14 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 	one.mu.Lock()
 	defer one.mu.Unlock()
 	if one.agent == nil {
-		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: one.peer.Keys, Accepted: one.key,
+		keys := func() ([]ssh.Signer, error) {
+			signers, err := one.peer.Keys()
+			if err != nil { // the plugin only learns that there are no keys, and would report a refused login
+				return nil, h.refuse(one, err)
+			}
+			return signers, nil
+		}
+		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, Accepted: one.key,
 			Refused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
 			return "", err
 		}

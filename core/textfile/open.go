@@ -2,14 +2,17 @@ package textfile
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"os/signal"
 	"syscall"
+
+	"fleet.example/fleet/core/fault"
 )
 
 // Open opens a user-supplied path. Opening or reading a FIFO or terminal can block forever, so for these files
-// SIGINT and SIGTERM interrupt the call, which then returns context.Canceled.
+// SIGINT and SIGTERM interrupt the call, which then returns fault.ErrReadInterrupted.
 func Open(path string) (io.ReadCloser, error) {
 	if st, err := os.Stat(path); err != nil || st.Mode().IsRegular() {
 		return os.Open(path)
@@ -18,15 +21,28 @@ func Open(path string) (io.ReadCloser, error) {
 	f, err := await(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		stop()
-		return nil, err
+		return nil, bySignal(err)
 	}
 	return stream{Until(ctx, f), f, stop}, nil
 }
 
 type stream struct {
-	io.Reader
-	file *os.File
-	stop func()
+	reader io.Reader
+	file   *os.File
+	stop   func()
+}
+
+func (s stream) Read(p []byte) (int, error) {
+	n, err := s.reader.Read(p)
+	return n, bySignal(err)
+}
+
+// bySignal translates the error of Open's context, which only a signal cancels during a call.
+func bySignal(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return fault.ErrReadInterrupted
+	}
+	return err
 }
 
 func (s stream) Close() error {

@@ -65,6 +65,7 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 	}
 	w.fails(5, "no such file", "file", "cat", "box:half")
 
+	signalEndsWaitForDefaultKey(t, w)
 	signalEndsWaitForSSHAgent(t, w, "order submit box -- true")
 	signalEndsWaitForSSHAgent(t, w, "test dana@"+h.Addr())
 	w.startMux()
@@ -101,6 +102,26 @@ func endsAfterSignal(t *testing.T, c *exec.Cmd, blocked func() error) {
 	if c.Wait(); err != nil || c.ProcessState.ExitCode() != 130 {
 		t.Errorf("%q: %v, %v: %s", c.Args, err, c.ProcessState, &stderr)
 	}
+}
+
+// signalEndsWaitForDefaultKey interrupts `fleet login` while it looks for a key in ~/.ssh.
+func signalEndsWaitForDefaultKey(t *testing.T, w *world) {
+	home := t.TempDir()
+	key := filepath.Join(home, ".ssh", "id_ed25519")
+	w.sys("mkdir", filepath.Dir(key))
+	w.sys("mkfifo", key)
+	c := w.cmd(t.Context(), "fleet", "login", w.url, "--ca-pin", w.pin)
+	c.Env = append(c.Environ(), "HOME="+home)
+	endsAfterSignal(t, c, func() error {
+		w.poll("fleet to open the key", func() error {
+			writer, err := os.OpenFile(key, os.O_WRONLY|syscall.O_NONBLOCK, 0) // fails without a reader
+			if err == nil {
+				t.Cleanup(func() { writer.Close() })
+			}
+			return err
+		})
+		return nil
+	})
 }
 
 func signalEndsWaitForSSHAgent(t *testing.T, w *world, line string) {

@@ -73,7 +73,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 	scan := bufio.NewScanner(textfile.NewReader(f))
 	scan.Buffer(make([]byte, 64<<10), maxKnownLine)
 	number := 0
-	for scan.Scan() {
+	for scan.Scan() && scan.Err() == nil { // after a failed read, the last line may be incomplete
 		number++
 		line := bytes.TrimSpace(scan.Bytes())
 		if len(line) == 0 || line[0] == '#' {
@@ -254,10 +254,10 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 
 // WhyNoEvidence explains why the known_hosts files contain no evidence of the given kind for the key. The kind
 // is EvidenceKnown or EvidenceAuthority.
-func (k SeenKey) WhyNoEvidence(kind string, now time.Time) string {
+func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 	lines, err := ReadKnownHosts(k.KnownHosts, k.Place.Name)
 	if err != nil {
-		return err.Error()
+		return "", err
 	}
 	var reasons []string
 	cert, _ := k.Key.(*ssh.Certificate)
@@ -282,9 +282,9 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) string {
 	}
 	switch {
 	case len(reasons) > 0:
-		return strings.Join(reasons, "; ")
+		return strings.Join(reasons, "; "), nil
 	case kind == EvidenceAuthority:
-		return "no @cert-authority line applies to the host"
+		return "no @cert-authority line applies to the host", nil
 	}
-	return "no known_hosts file has this key for the host"
+	return "no known_hosts file has this key for the host", nil
 }
