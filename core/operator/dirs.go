@@ -40,7 +40,7 @@ func (d Dirs) ConfigFiles() []string {
 	if c, err := d.xdg("XDG_CONFIG_HOME", ".config"); err == nil {
 		files = append(files, filepath.Join(c, "fleet", "config.toml"))
 	}
-	return append(files, "/etc/fleet/config.toml")
+	return append(files, workstation.SystemRoot+"/etc/fleet/config.toml")
 }
 
 // Data returns the directory of the person's plugins and artifacts. It does not create the

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -71,7 +72,7 @@ func ForPerson(e Environment) *Catalog {
 		c.InstallDir = filepath.Join(data, "fleet", "plugins")
 		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
 	}
-	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: SystemDir, Source: "system", Own: true})
+	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: workstation.SystemRoot + SystemDir, Source: "system", Own: true})
 	return c
 }
 

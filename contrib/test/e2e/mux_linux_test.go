@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/wire"
 )
@@ -328,8 +329,9 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	})
 }
 
-// TestMuxRunsCommandsForFleet removes the program fleet-front while the mux is running. The commands that
-// the mux runs must still work, and all others must fail.
+// TestMuxRunsCommandsForFleet replaces fleet-front by a program that fails, while the mux is running. The commands
+// that the mux runs must still work, and all others must fail. Without any fleet-front, fleet would look for an
+// installed one.
 func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	t.Parallel()
 	w := newWorld(t)
@@ -344,12 +346,16 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	if err := os.Rename(front, front+".away"); err != nil {
 		t.Fatal(err)
 	}
+	const started = "fleet-front was started"
+	if err := programs.WriteExecutable(front, []byte("#!/bin/sh\necho "+started+" >&2\nexit 1\n")); err != nil {
+		t.Fatal(err)
+	}
 	for _, line := range []string{"exec box -- true", "exec --no-input -i --env A=b --dir / box -- true", "exec --detach box -- true",
 		"ls", "ls --json", "show box", "sessions box", "logs -n 5 box", "file ls box:", "file cat box:note", "audit", "host ls", "mux status"} {
 		w.poll("the mux to answer in time", func() error {
 			began := time.Now()
 			r := w.run("fleet", strings.Fields(line)...)
-			if late(began) && strings.Contains(r.err, "cannot find fleet-front") {
+			if late(began) && strings.Contains(r.err, started) {
 				return fmt.Errorf("fleet %s: %s", line, r)
 			}
 			if r.exit != 0 || strings.Contains(r.err, "cannot") {
@@ -359,7 +365,7 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 		})
 	}
 	for _, line := range []string{"ls --watch", "exec --jsonl box -- true", "exec --no-mux box -- true", "exec --all -- true", "show nobox", "whoami"} {
-		w.fails(1, "cannot find fleet-front", strings.Fields(line)...)
+		w.fails(1, started, strings.Fields(line)...)
 	}
 	if err := os.Rename(front+".away", front); err != nil {
 		t.Fatal(err)

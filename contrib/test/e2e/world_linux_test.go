@@ -39,6 +39,10 @@ func run(m *testing.M) int {
 	if lab.Available() != nil {
 		return m.Run() // without a lab, each test is skipped and prints the reason
 	}
+	if err := lab.HideInstalled(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	if bin = os.Getenv("FLEET_BIN"); bin == "" {
 		root, err := filepath.Abs("../../..")
 		if err == nil {

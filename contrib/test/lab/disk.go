@@ -66,10 +66,8 @@ func (h *Host) makeDisk(ctx context.Context) error {
 			return fmt.Errorf("cannot make disk: cannot give the lab host an empty /%s: %w", d.path, err)
 		}
 	}
-	// An agent that is installed on this machine must not appear on the host. In the upper layer of
-	// an overlay, a character device with number 0 hides a directory of the lower layer.
-	if err := unix.Mknod(upper+"/var/lib/fleet-agent", unix.S_IFCHR, 0); err != nil {
-		return fmt.Errorf("cannot make disk: cannot hide /var/lib/fleet-agent: %w", err)
+	if err := hideInstalledOnDisk(upper); err != nil {
+		return fmt.Errorf("cannot make disk: %w", err)
 	}
 	if err := unix.Mount("fleetlab", h.root(), "overlay", 0, "lowerdir=/,upperdir="+upper+",workdir="+work); err != nil {
 		return fmt.Errorf("cannot mount overlay: %w", err)

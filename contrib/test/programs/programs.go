@@ -32,9 +32,10 @@ func Main(m *testing.M, dir *string, build func(dir string) error) int {
 	return m.Run()
 }
 
-// Build builds programs of cmd/ in dir, with additional flags for go build.
+// Build builds programs of cmd/ in dir, with additional flags for go build. The programs ignore a fleet that is
+// installed on this computer.
 func Build(dir string, flags []string, names ...string) error {
-	args := append([]string{"build", "-o", dir + string(filepath.Separator)}, flags...)
+	args := append([]string{"build", "-o", dir + string(filepath.Separator)}, withEmptySystem(flags)...)
 	for _, name := range names {
 		args = append(args, commands+name)
 	}

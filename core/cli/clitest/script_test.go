@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -33,9 +32,8 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaries = dir
-	cmd := exec.Command("go", "build", "-o", dir+"/", "-ldflags", "-s -X main.version=1.2.3", "fleet.example/fleet/cmd/fleet", "fleet.example/fleet/cmd/fleet-front", "fleet.example/fleet/cmd/planed")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		panic(string(out))
+	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-front", "planed"); err != nil {
+		panic(err)
 	}
 	if err := os.WriteFile(bin("fleet-host"), []byte(sayingHost), 0o755); err != nil {
 		panic(err)
@@ -46,12 +44,13 @@ func TestMain(m *testing.M) {
 }
 
 func TestScripts(t *testing.T) {
+	path := programs.PathWithoutFleet(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireUniqueNames:  true,
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
-			e.Setenv("PATH", binaries+string(os.PathListSeparator)+e.Getenv("PATH"))
+			e.Setenv("PATH", binaries+string(os.PathListSeparator)+path)
 			e.Setenv("HOME", filepath.Join(e.WorkDir, "home"))
 			e.Setenv("BIN", binaries)
 			e.Setenv("TERM", "xterm")

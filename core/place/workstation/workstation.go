@@ -12,6 +12,10 @@ import (
 	"syscall"
 )
 
+// SystemRoot is the prefix of the system-wide paths at which fleet looks for programs, plugins and settings. It is
+// empty except in tests, which must not find what is installed on the computer (see contrib/test/programs).
+var SystemRoot string
+
 // ProgramDirs returns the directories to search for fleet's helper programs and artifacts, in order. The search
 // starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
 func ProgramDirs(exe string) []string {
@@ -20,7 +24,7 @@ func ProgramDirs(exe string) []string {
 	if path.Base(own) == "bin" {
 		places = append(places, path.Join(own, "../lib/fleet"))
 	}
-	for _, dir := range []string{"/usr/lib/fleet", "/usr/libexec/fleet"} {
+	for _, dir := range []string{SystemRoot + "/usr/lib/fleet", SystemRoot + "/usr/libexec/fleet"} {
 		if !slices.Contains(places, dir) {
 			places = append(places, dir)
 		}

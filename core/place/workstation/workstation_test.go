@@ -38,3 +38,10 @@ func TestSocketDependsOnSettings(t *testing.T) {
 		seen[path] = name
 	}
 }
+
+func TestProgramDirsEndWithSystemDirs(t *testing.T) {
+	want := "/nonexistent/bin /nonexistent/lib/fleet /usr/lib/fleet /usr/libexec/fleet"
+	if got := strings.Join(ProgramDirs("/nonexistent/bin/fleet"), " "); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

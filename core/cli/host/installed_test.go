@@ -1,0 +1,5 @@
+package host
+
+import "fleet.example/fleet/contrib/test/programs"
+
+func init() { programs.IgnoreInstalled() }

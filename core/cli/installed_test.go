@@ -1,0 +1,5 @@
+package cli
+
+import "fleet.example/fleet/contrib/test/programs"
+
+func init() { programs.IgnoreInstalled() }
