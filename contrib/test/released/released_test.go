@@ -41,13 +41,22 @@ func parse(text string) (p page) {
 func crawl(t *testing.T, program string) map[string]page {
 	t.Helper()
 	pages := map[string]page{}
-	var visit func(words []string)
-	visit = func(words []string) {
+	help := func(words ...string) ([]byte, error) {
 		cmd := exec.Command(program, append([]string{"help"}, words...)...)
 		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "PATH=") // the help lists the programs fleet-NAME on PATH
-		out, err := cmd.Output()
+		return cmd.Output()
+	}
+	var visit func(words []string)
+	visit = func(words []string) {
+		out, err := help(words...)
 		if err != nil {
 			return // there is no such help page: for some commands, only the released fleet-host has one
+		}
+		if len(words) == 0 {
+			all, err := help("all") // a program with this page lists only its common commands on the first one
+			if err == nil {
+				out = all
+			}
 		}
 		p := parse(string(out))
 		pages[strings.Join(words, " ")] = p
