@@ -99,8 +99,10 @@ echo "== the same with 100,000 waiting orders"
 go run ./contrib/bench/planebench -orders
 echo "== lists of 20,000 machines"
 go run ./contrib/bench/lists -bin "$bin"
-echo "== at the default interval: the start of an order, and the idle agent compared with the released one"
-go test ./contrib/test/moving -run '^$' -bench 'OrderStart|IdleAgent' -benchtime 5x -timeout 20m
+echo "== the start of an order at the default interval"
+go test ./contrib/test/moving -run '^$' -bench OrderStart -benchtime 5x -timeout 20m
+echo "== the idle agent and its probes at the default intervals, compared with the released one"
+go test ./contrib/test/moving -run '^$' -bench IdleAgent -benchtime 2x -timeout 30m
 
 echo "== rotation of 10,000 machines"
 go run ./contrib/bench/rotatebench

@@ -2,17 +2,12 @@ package moving_test
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"fleet.example/fleet/contrib/test/released"
 )
 
 // defaultWorld returns a world whose plane has the default intervals.
@@ -57,45 +52,4 @@ func BenchmarkOrderStart(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(afterCheck.Milliseconds()), "max-ms-after-check")
 	b.ReportMetric(afterSubmit.Seconds(), "max-s-after-submit")
-}
-
-// BenchmarkIdleAgent compares the memory and CPU time of two idle agents: the agentd that `make artifacts` has built,
-// and that of the latest release. Probe processes are not counted. One iteration takes a minute.
-func BenchmarkIdleAgent(b *testing.B) {
-	w, pids := defaultWorld(b), map[string]int{}
-	for name, dir := range map[string]string{"new": "../../../.cache/cross/linux-" + runtime.GOARCH, "released": released.Latest.Need(b).AgentDir} {
-		w.agentd = withoutBlockers(b, dir)
-		pids[name] = w.agentForOrders(name).process.cmd.Process.Pid
-	}
-	time.Sleep(30 * time.Second) // wait until the new agents have rotated their credentials and reported their readiness
-	before := map[string]time.Duration{}
-	for name, pid := range pids {
-		before[name] = cpuTime(b, pid)
-	}
-	for b.Loop() {
-		time.Sleep(time.Minute)
-	}
-	b.ReportMetric(0, "ns/op")
-	for name, pid := range pids {
-		var rss float64
-		_, line, _ := strings.Cut(readFile(b, fmt.Sprintf("/proc/%d/status", pid)), "VmRSS:")
-		if _, err := fmt.Sscan(line, &rss); err != nil {
-			b.Fatal(err)
-		}
-		b.ReportMetric(rss, name+"-KiB-RSS")
-		b.ReportMetric(float64((cpuTime(b, pid)-before[name]).Microseconds())/float64(b.N), name+"-us-CPU/min")
-	}
-}
-
-// cpuTime returns the processor time of all threads of a process.
-func cpuTime(b *testing.B, pid int) (total time.Duration) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, file := range threads {
-		var spent time.Duration
-		if _, err := fmt.Sscan(readFile(b, file), &spent); err != nil {
-			b.Fatal(err)
-		}
-		total += spent
-	}
-	return total
 }
