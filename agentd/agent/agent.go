@@ -53,6 +53,7 @@ import (
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
@@ -298,31 +299,23 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 		a.Log.Warn("cannot open the lock file; continuing without it", "error", err)
 		return func() {}, nil
 	}
-	for {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		switch {
-		case err == nil:
-			f.Truncate(0)
-			fmt.Fprintf(f, "%d\n", os.Getpid())
-			a.lockFile = f
-			a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
-			return func() { f.Close(); a.lockedDir.Close() }, nil
-		case errors.Is(err, syscall.EINTR):
-			continue
-		case !errors.Is(err, syscall.EWOULDBLOCK):
-			a.Log.Warn("cannot lock the data directory; continuing without a lock", "error", err)
-			return func() { f.Close() }, nil
-		case time.Now().After(deadline):
-			f.Close()
-			return nil, ErrRunning
-		}
-		select {
-		case <-ctx.Done():
-			f.Close()
-			return nil, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
-		}
+	err = filelock.Wait(ctx, f, time.Until(deadline), 100*time.Millisecond)
+	switch {
+	case errors.Is(err, filelock.ErrHeld):
+		f.Close()
+		return nil, ErrRunning
+	case err != nil && errors.Is(err, ctx.Err()):
+		f.Close()
+		return nil, err
+	case err != nil:
+		a.Log.Warn("cannot lock the data directory; continuing without a lock", "error", err)
+		return func() { f.Close() }, nil
 	}
+	f.Truncate(0)
+	fmt.Fprintf(f, "%d\n", os.Getpid())
+	a.lockFile = f
+	a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
+	return func() { f.Close(); a.lockedDir.Close() }, nil
 }
 
 // ErrRunning means that another agentd uses the data directory.

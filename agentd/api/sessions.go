@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )
@@ -256,7 +257,8 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
-	for gap := time.Millisecond; host != nil; gap = min(2*gap, 200*time.Millisecond) {
+	pauses := backoff.Pauses{First: time.Millisecond, Limit: 200 * time.Millisecond}
+	for host != nil {
 		host.SetDeadline(deadline)
 		handed, err := host.HandOver(client, read)
 		if handed {
@@ -277,10 +279,8 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil, nil, err
 		}
-		select {
-		case <-ctx.Done():
+		if pauses.Wait(ctx) != nil {
 			return nil, nil, err
-		case <-time.After(gap):
 		}
 		if host, err = s.Sessions.Connect(ctx, id); err != nil {
 			return nil, nil, err

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/sdk/floor"
 )
 
 const (
@@ -112,7 +113,12 @@ func (r *Reader) Read() {
 type floors struct{ diskBlock, diskWarn, memoryBlock, memoryWarn bool }
 
 func floorsOf(c wire.Capacity) floors {
-	return floors{c.DiskBytes < 256<<20, c.DiskBytes < 1<<30, c.MemoryBytes < 64<<20, c.MemoryBytes < 256<<20}
+	return floors{
+		diskBlock:   c.DiskBytes < floor.DiskBlock,
+		diskWarn:    c.DiskBytes < floor.DiskWarn,
+		memoryBlock: c.MemoryBytes < floor.MemoryBlock,
+		memoryWarn:  c.MemoryBytes < floor.MemoryWarn,
+	}
 }
 
 // step returns the rounding unit for a size: 3 to 6 percent of the size, but at least 16 MiB.

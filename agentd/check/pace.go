@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/clock"
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -71,10 +72,7 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 // failure. It is capped at the interval, so that the machine is not reported as absent.
 func (p *pace) failed() time.Duration {
 	p.failures++
-	most := p.interval
-	if p.failures < 16 {
-		most = min(most, p.floor<<p.failures)
-	}
+	most := backoff.Doubled(p.floor, p.failures, p.interval)
 	return max(p.floor, p.spread(most/2, most))
 }
 

@@ -77,9 +77,9 @@ func tokenCommand() *command.Command {
 }
 
 func mintToken(ctx context.Context, c *command.Call, d place.Dirs) error {
-	var minted wire.TokenMinted
 	req := wire.TokenMint{Workspace: c.String("workspace"), LifetimeS: c.Span("lifetime").Seconds()}
-	if err := newLocal(d.Runtime).call(ctx, "POST", wire.PathTokens, req, &minted); err != nil {
+	minted, err := newToken(ctx, d.Runtime, req)
+	if err != nil {
 		return err
 	}
 	if c.WantsJSON() {

@@ -25,9 +25,11 @@ import (
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
@@ -277,17 +279,17 @@ func (e *enrolling) lock() (func(), error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := filelock.Try(f); err != nil {
 		f.Close()
 		return nil, lockError(err, e.dirs.Data)
 	}
 	return func() { f.Close() }, nil
 }
 
-// lockError explains a flock(2) error. Only EWOULDBLOCK means that another process holds the lock. The call can
+// lockError explains a flock(2) error. Only ErrHeld means that another process holds the lock. The call can
 // also fail because the file system, such as a network mount, does not support locks.
 func lockError(err error, data string) error {
-	if errors.Is(err, syscall.EWOULDBLOCK) {
+	if errors.Is(err, filelock.ErrHeld) {
 		return fault.New(fault.Refused, wire.CodeConflict, "another agentd enroll is running in %s", data)
 	}
 	return fmt.Errorf("cannot lock the data directory %s: %w", data, err)
@@ -446,11 +448,12 @@ const firstCheckWait = 45 * time.Second
 func (e *enrolling) firstCheck(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
 	defer cancel()
-	mint := newLocal(e.dirs.Runtime)
+	agentd := newLocal(e.dirs.Runtime)
 	var last error
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
+	for {
 		var st wire.AgentStatus
-		err := mint.call(ctx, "GET", wire.PathStatus, nil, &st)
+		err := agentd.call(ctx, "GET", wire.PathStatus, nil, &st)
 		switch {
 		case err != nil:
 			last = err
@@ -463,14 +466,13 @@ func (e *enrolling) firstCheck(ctx context.Context) error {
 		default:
 			last = errors.New("no check yet")
 		}
-		select {
-		case <-ctx.Done():
-			if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return ctx.Err()
-			}
+		err = pauses.Wait(ctx)
+		if errors.Is(err, context.DeadlineExceeded) {
 			return fault.New(fault.NotYet, "no_check", "the agent is running but has not checked in: %w", last).
 				WithHint("check that this machine can reach %s; agentd status shows details", e.planeURL)
-		case <-time.After(wait):
+		}
+		if err != nil {
+			return err
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mint"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
@@ -33,8 +34,8 @@ func newLocal(run string) *local { return localAt(filepath.Join(run, place.MintS
 
 // control sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
 func control(ctx context.Context, run, path string) error {
-	var minted wire.TokenMinted
-	if err := newLocal(run).call(ctx, "POST", wire.PathTokens, wire.TokenMint{LifetimeS: 60}, &minted); err != nil {
+	minted, err := newToken(ctx, run, wire.TokenMint{LifetimeS: 60})
+	if err != nil {
 		return err
 	}
 	l := localAt(filepath.Join(run, place.AgentSocket))
@@ -42,8 +43,23 @@ func control(ctx context.Context, run, path string) error {
 	return l.call(ctx, "POST", path, nil, nil)
 }
 
+// callTimeout limits one request to the running agent.
+const callTimeout = 2 * time.Minute
+
+// newToken asks the running agent for a token for agent.sock.
+func newToken(ctx context.Context, run string, want wire.TokenMint) (wire.TokenMinted, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	path := filepath.Join(run, place.MintSocket)
+	minted, err := mint.Token(ctx, func(ctx context.Context) (net.Conn, error) { return dialAgent(ctx, path) }, want)
+	if nobodyListens(err) {
+		return minted, notRunningAt(path)
+	}
+	return minted, err
+}
+
 func localAt(path string) *local {
-	return &local{socket: path, http: &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{
+	return &local{socket: path, http: &http.Client{Timeout: callTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialAgent(ctx, path)
@@ -61,6 +77,14 @@ func dialAgent(ctx context.Context, path string) (*net.UnixConn, error) {
 
 // errNotRunning means that no agent answers.
 var errNotRunning = errors.New("agentd is not running")
+
+func nobodyListens(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+func notRunningAt(socket string) error {
+	return fault.New(fault.Unreachable, "not_running", "%w", errNotRunning).WithHint("start it with agentd start; its socket is %s", socket)
+}
 
 // call sends one request and decodes the answer into out, unless out is nil.
 func (l *local) call(ctx context.Context, method, path string, in, out any) error {
@@ -81,8 +105,8 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 	}
 	resp, err := l.http.Do(req)
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
-			return fault.New(fault.Unreachable, "not_running", "%w", errNotRunning).WithHint("start it with agentd start; its socket is %s", l.socket)
+		if nobodyListens(err) {
+			return notRunningAt(l.socket)
 		}
 		return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
 	}

@@ -32,8 +32,7 @@ which you run this command. fleet runs it once on each SSH connection.`,
 				return login.Keep(d.Data, l)
 			}
 			for {
-				var minted wire.TokenMinted
-				err := newLocal(d.Runtime).call(ctx, "POST", wire.PathTokens, wire.TokenMint{Login: l}, &minted)
+				minted, err := newToken(ctx, d.Runtime, wire.TokenMint{Login: l})
 				if err == nil {
 					_, err = c.Stdout.Println(minted.Token)
 					return err

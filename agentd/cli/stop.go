@@ -9,13 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
@@ -81,7 +81,7 @@ func locked(data string) bool {
 		return false
 	}
 	defer f.Close()
-	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+	return errors.Is(filelock.TryShared(f), filelock.ErrHeld)
 }
 
 func startCommand(version string) *command.Command {

@@ -2,6 +2,7 @@ package credential
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,9 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
@@ -78,18 +78,15 @@ func (d Dir) Lock() (func(), error) {
 	if err != nil {
 		return nil, err
 	}
-	for deadline := time.Now().Add(lockWait); ; time.Sleep(10 * time.Millisecond) {
-		switch err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
-		case err == nil:
-			return func() { f.Close() }, nil
-		case !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR):
-			f.Close()
-			return nil, fmt.Errorf("cannot lock the credential files: %w", err)
-		case time.Now().After(deadline):
-			f.Close()
-			return nil, errors.New("cannot lock the credential files: another process holds the lock")
-		}
+	err = filelock.Wait(context.Background(), f, lockWait, 10*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
 	}
+	f.Close()
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, errors.New("cannot lock the credential files: another process holds the lock")
+	}
+	return nil, fmt.Errorf("cannot lock the credential files: %w", err)
 }
 
 // Credential is one generation of a machine's secret.

@@ -27,6 +27,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -83,7 +84,7 @@ func (k *Keeper) Init() {
 func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
 
 func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
-	retry := firstRetry
+	retries := backoff.Pauses{First: firstRetry, Limit: Every}
 	var done chan struct{}
 	for {
 		probe(ctx)
@@ -96,9 +97,9 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 		}
 		wait := Every
 		if k.blocked() {
-			wait, retry = retry, min(2*retry, Every)
+			wait = retries.Next()
 		} else {
-			retry = firstRetry
+			retries.Reset()
 		}
 		select {
 		case <-ctx.Done():
@@ -107,7 +108,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			continue
 		case <-k.soon:
 		case done = <-k.ask:
-			retry = firstRetry // a requested run suggests that someone is fixing the problem, so retry soon
+			retries.Reset() // a requested run suggests that someone is fixing the problem, so retry soon
 		}
 		k.numbersAt = time.Time{}
 	}

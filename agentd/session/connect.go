@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
@@ -24,7 +25,8 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	defer cancel()
 	dir := m.dirOf(r.ID)
 	asked := false
-	for gap := time.Millisecond; ; gap = min(2*gap, 20*time.Millisecond) {
+	pauses := backoff.Pauses{First: time.Millisecond, Limit: 20 * time.Millisecond}
+	for {
 		nc, err := hello(ctx, r)
 		absent := errors.Is(err, fs.ErrNotExist)
 		if err == nil || !absent && !errors.Is(err, syscall.ECONNREFUSED) && !hungUp(err) || shim.StateOf(dir) != shim.Alive {
@@ -36,10 +38,8 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 				syscall.Kill(pid, syscall.SIGHUP) // ask the session host to recreate its socket; the PID is valid while the lock is held
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if pauses.Wait(ctx) != nil {
 			return nil, err
-		case <-time.After(gap):
 		}
 	}
 }

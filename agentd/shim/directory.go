@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -80,37 +82,18 @@ func StateOf(dir string) State {
 		return Unclear
 	}
 	defer f.Close()
-	switch err := tryLock(f, unix.LOCK_SH); {
+	switch err := filelock.TryShared(f); {
 	case err == nil:
 		return Gone
-	case wouldBlock(err):
+	case errors.Is(err, filelock.ErrHeld):
 		return Alive
 	default:
 		return Unclear
 	}
 }
 
-func tryLock(f *os.File, how int) error {
-	for {
-		err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
-		if err != unix.EINTR {
-			return err
-		}
-	}
-}
-
 // takeLock locks the session's lock file until the session ends. It retries if the lock is busy, because
 // StateOf briefly takes a shared lock.
 func takeLock(f *os.File) error {
-	for try := 0; ; try++ {
-		err := tryLock(f, unix.LOCK_EX)
-		if err == nil || !wouldBlock(err) || try == 100 {
-			return err
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
-func wouldBlock(err error) bool {
-	return errors.Is(err, unix.EWOULDBLOCK) || errors.Is(err, unix.EAGAIN)
+	return filelock.Wait(context.Background(), f, 500*time.Millisecond, 5*time.Millisecond)
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
@@ -169,7 +170,7 @@ func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *followe
 	}
 	asking, settled := f.apart(ctx, onItsWay)
 	if again {
-		err = f.back.wait(asking)
+		err = f.back.pauses.Wait(asking)
 	}
 	if err == nil {
 		var once sync.Once
@@ -221,7 +222,7 @@ type follower struct {
 	at    int64 // the offset of the next output byte, or -1 if it is not known yet
 	wrote bool  // true if output was written since the last call to Settle
 	input *sendBuffer
-	back  backoff
+	back  redial
 	use   bool      // true once the session host has accepted the current connection
 	begun sync.Once // starts reading the input
 
@@ -233,35 +234,31 @@ type follower struct {
 	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
 }
 
-// backoff paces reconnect attempts. Its deadline and delay are reset after a connection that delivered output
+// redial paces reconnect attempts. Its deadline and pauses are reset after a connection that delivered output
 // or lasted at least usefulAfter.
-type backoff struct {
+type redial struct {
 	patience time.Duration
 	deadline time.Time
-	gap      time.Duration // pause before the next attempt
+	pauses   backoff.Pauses
 }
 
-const (
-	firstGap = 50 * time.Millisecond
-	mostGap  = 3 * time.Second
-	// usefulAfter is how long a connection without output must last to reset the backoff.
-	usefulAfter = 5 * time.Second
-)
+// usefulAfter is how long a connection without output must last to reset the backoff.
+const usefulAfter = 5 * time.Second
+
+// newRedial starts the deadline. A patience of zero means DefaultPatience.
+func newRedial(patience time.Duration) redial {
+	r := redial{
+		patience: cmp.Or(patience, DefaultPatience),
+		pauses:   backoff.Pauses{First: 50 * time.Millisecond, Limit: 3 * time.Second},
+	}
+	r.restart()
+	return r
+}
 
 // restart resets the deadline and the pause between attempts.
-func (b *backoff) restart() { b.deadline, b.gap = time.Now().Add(b.patience), firstGap }
-
-// wait pauses before the next attempt, and then doubles the pause.
-func (b *backoff) wait(ctx context.Context) error {
-	t := time.NewTimer(b.gap)
-	defer t.Stop()
-	b.gap = min(2*b.gap, mostGap)
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+func (r *redial) restart() {
+	r.deadline = time.Now().Add(r.patience)
+	r.pauses.Reset()
 }
 
 func (f *follower) connected(is bool) {
@@ -272,10 +269,7 @@ func (f *follower) connected(is bool) {
 
 func newFollower(a Attachment, from int64) *follower {
 	f := &follower{Attachment: a, at: from, input: newSendBuffer()}
-	if f.back.patience = a.Patience; a.Patience == 0 {
-		f.back.patience = DefaultPatience
-	}
-	f.back.restart()
+	f.back = newRedial(a.Patience)
 	return f
 }
 
@@ -317,7 +311,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		}
 		apart, settled := f.apart(ctx, nil)
 		if useless {
-			err = f.back.wait(apart)
+			err = f.back.pauses.Wait(apart)
 		}
 		if !useless || err == nil {
 			s, err = c.reopen(apart, id, f)
@@ -359,7 +353,7 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 			said = why
 			f.notice("not reconnected yet: " + why)
 		}
-		if err := f.back.wait(ctx); err != nil {
+		if err := f.back.pauses.Wait(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -36,11 +36,7 @@ func (p *persistent) connected() {
 // The loop ends when ctx is done, when once() returns a finalError, or when reconnecting times out. A failure
 // of the very first connection is not retried.
 func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
-	back := backoff{patience: p.patience}
-	if back.patience == 0 {
-		back.patience = DefaultPatience
-	}
-	back.restart()
+	back := newRedial(p.patience)
 	for {
 		useful, err := once()
 		var final *finalError
@@ -62,7 +58,7 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 		} else if time.Now().After(back.deadline) {
 			return err
 		}
-		if err := back.wait(ctx); err != nil {
+		if err := back.pauses.Wait(ctx); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"syscall"
 	"time"
+
+	"fleet.example/fleet/core/filelock"
 )
 
 // maxFile limits the size of a state file, in bytes.
@@ -66,22 +68,13 @@ func lock(ctx context.Context, path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock state: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, lockWait)
-	defer cancel()
-	for {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if err == nil {
-			return func() { f.Close() }, nil
-		}
-		if err != syscall.EWOULDBLOCK && err != syscall.EINTR {
-			f.Close()
-			return nil, fmt.Errorf("cannot lock state: %s: %w", path, err)
-		}
-		select {
-		case <-ctx.Done():
-			f.Close()
-			return nil, fmt.Errorf("cannot lock state: %s is held by another fleet process", path)
-		case <-time.After(5 * time.Millisecond):
-		}
+	err = filelock.Wait(ctx, f, lockWait, 5*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
 	}
+	f.Close()
+	if errors.Is(err, filelock.ErrHeld) || ctx.Err() != nil {
+		return nil, fmt.Errorf("cannot lock state: %s is held by another fleet process", path)
+	}
+	return nil, fmt.Errorf("cannot lock state: %s: %w", path, err)
 }

@@ -2,16 +2,12 @@ package install
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"path"
 	"time"
 
 	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mint"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
@@ -70,20 +66,9 @@ func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
 }
 
 func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
-	mint := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return d.dial(ctx, place.MintSocket) }}}
-	req, err := http.NewRequestWithContext(ctx, "POST", "http://agent"+wire.PathTokens, nil)
-	if err != nil {
-		return secret.Text{}, err
-	}
-	resp, err := mint.Do(req)
-	if err != nil {
-		return secret.Text{}, fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
-	}
-	defer resp.Body.Close()
-	var minted wire.TokenMinted
-	if json.NewDecoder(io.LimitReader(resp.Body, 4<<10)).Decode(&minted) != nil || minted.Token == "" {
-		return secret.Text{}, fmt.Errorf("agentd created no token (status %d)", resp.StatusCode)
-	}
-	return secret.Of(minted.Token), nil
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, place.MintSocket) }
+	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
+	return secret.Of(minted.Token), err
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/socket"
 )
 
@@ -156,28 +157,19 @@ func lock(ctx context.Context, path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
-	defer cancel()
-	for {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			return func() { f.Close() }, nil
-		}
-		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			f.Close()
-			return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
-		}
-		select {
-		case <-ctx.Done():
-			f.Close()
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return nil, fault.New(fault.Unreachable, "mux", "another command has been starting fleet-host for more than %s", lockTimeout).
-					WithHint("use --no-mux to run the command without shared connections")
-			}
-			return nil, ctx.Err()
-		case <-time.After(5 * time.Millisecond):
-		}
+	err = filelock.Wait(ctx, f, lockTimeout, 5*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
 	}
+	f.Close()
+	switch {
+	case errors.Is(err, filelock.ErrHeld), errors.Is(err, context.DeadlineExceeded):
+		return nil, fault.New(fault.Unreachable, "mux", "another command has been starting fleet-host for more than %s", lockTimeout).
+			WithHint("use --no-mux to run the command without shared connections")
+	case errors.Is(err, context.Canceled):
+		return nil, err
+	}
+	return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
 }
 
 // ready reads the Ready message of a fleet-host that was just started.

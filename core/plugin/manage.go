@@ -15,6 +15,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/sdk"
@@ -328,11 +329,14 @@ func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
 	if c.public {
 		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
 	}
-	unlock, err := flock(guard, 10*time.Second)
+	f, err := os.OpenFile(guard, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
 	}
-	defer unlock()
+	defer f.Close()
+	if err := filelock.Wait(context.Background(), f, 10*time.Second, 20*time.Millisecond); err != nil {
+		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
+	}
 	l, err := c.personLock()
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -42,7 +43,7 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 	making := filepath.Join(path, runLock+".new")
 	f, err := os.OpenFile(making, os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {
-		if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
+		if err = filelock.Try(f); err == nil {
 			err = os.Rename(making, filepath.Join(path, runLock))
 		}
 		if err != nil {
@@ -132,7 +133,7 @@ func sweepRunDirs(base string) {
 		if err != nil {
 			continue
 		}
-		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
+		if filelock.Try(f) == nil {
 			_ = os.RemoveAll(dir)
 		}
 		f.Close()

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -124,7 +125,7 @@ func (f *inFile) open() (err error) {
 		f.file, err = openAt(f.dir.fd, f.tmp, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o600)
 	}
 	if err == nil {
-		unix.Flock(int(f.file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		filelock.Try(f.file)
 	}
 	return err
 }
@@ -143,7 +144,7 @@ func (f *inFile) reopen() bool {
 	st, err = statFile(file)
 	if err != nil || kindOf(st) != unix.S_IFREG || st.Nlink != 1 || int(st.Uid) != os.Geteuid() || permOf(st) != 0o600 ||
 		st.Size > f.size && file.Truncate(f.size) != nil ||
-		unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		filelock.Try(file) != nil {
 		file.Close()
 		return false
 	}

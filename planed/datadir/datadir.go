@@ -24,11 +24,10 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
@@ -155,7 +154,7 @@ func lock(dir string) (func(), error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(f); err != nil {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed init is running in %s", dir)
 	}

@@ -4,9 +4,8 @@ import (
 	"errors"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -17,9 +16,9 @@ func Lock(dir string) (unlock func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// EWOULDBLOCK means that another process holds the lock. Ignore other errors: they mean that the file system
+	// ErrHeld means that another process holds the lock. Ignore other errors: they mean that the file system
 	// cannot lock a directory.
-	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+	if errors.Is(filelock.Try(f), filelock.ErrHeld) {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed is running in %s", dir).WithHint("give each replica a data directory of its own")
 	}

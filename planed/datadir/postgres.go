@@ -10,11 +10,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/store"
@@ -134,12 +133,13 @@ func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
-	for end := time.Now().Add(time.Minute); ctx.Err() == nil && time.Now().Before(end); {
-		if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			return func() { f.Close() }, nil
-		}
-		time.Sleep(50 * time.Millisecond)
+	err = filelock.Wait(ctx, f, time.Minute, 50*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
 	}
 	f.Close()
-	return nil, fault.New(fault.Refused, wire.CodeConflict, "planed migrate is already running in %s", dir)
+	if errors.Is(err, filelock.ErrHeld) || ctx.Err() != nil {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "planed migrate is already running in %s", dir)
+	}
+	return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 }

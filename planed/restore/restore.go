@@ -36,10 +36,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -151,7 +150,7 @@ func idle(dir string) (func(), error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the store: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(f); err != nil {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane's store is in use").WithHint("stop planed first")
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/lab/wan"
 	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/mint"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
@@ -167,18 +167,8 @@ func (a *onHost) dial(ctx context.Context, socket string) (net.Conn, error) {
 func (a *onHost) Dial(ctx context.Context) (net.Conn, error) { return a.dial(ctx, place.AgentSocket) }
 
 func (a *onHost) Token(ctx context.Context, _ bool) (secret.Text, error) {
-	tr := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return a.dial(ctx, place.MintSocket) }}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://agent"+wire.PathTokens, http.NoBody)
-	if err != nil {
-		return secret.Text{}, err
-	}
-	resp, err := tr.RoundTrip(req)
-	if err != nil {
-		return secret.Text{}, err
-	}
-	defer resp.Body.Close()
-	var minted wire.TokenMinted
-	err = json.NewDecoder(resp.Body).Decode(&minted)
+	dial := func(ctx context.Context) (net.Conn, error) { return a.dial(ctx, place.MintSocket) }
+	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
 	return secret.Of(minted.Token), err
 }
 

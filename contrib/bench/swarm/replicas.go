@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/core/backoff"
 )
 
 // Migrate moves the stopped plane in dir to an empty PostgreSQL database. It returns the file with the DSN.
@@ -31,13 +32,12 @@ func Migrate(ctx context.Context, binary, dir, dsn string) (file string, err err
 // busy computer.
 func Retry(ctx context.Context, f func() error) error {
 	err := f()
+	pauses := backoff.Pauses{First: time.Second, Limit: 8 * time.Second}
 	for n := 1; n < 5 && err != nil; n++ {
-		select {
-		case <-ctx.Done():
+		if pauses.Wait(ctx) != nil {
 			return err
-		case <-time.After(time.Second << (n - 1)):
-			err = f()
 		}
+		err = f()
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/plugin"
@@ -234,7 +235,8 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout+5*time.Second)
 	defer cancel()
 	var st sdk.Status
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
+	for {
 		now, err := s.Manager.Status(ctx, s.Host, s.Spec)
 		if err == nil { // keep the previous status if this call has timed out
 			st = now
@@ -247,9 +249,6 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 		case st.State == sdk.StateFailed || ctx.Err() != nil:
 			return s.Failure(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		pauses.Wait(ctx) // if the context ends, the next round reports the last status
 	}
 }

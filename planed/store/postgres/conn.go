@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
@@ -98,7 +99,7 @@ func retry(once bool, f func() error) error {
 		if err := f(); once || n == attempts || !conflict(err) || time.Since(start) > answerFor {
 			return err
 		}
-		time.Sleep(rand.N(time.Millisecond << n))
+		time.Sleep(rand.N(backoff.Doubled(time.Millisecond, n, answerFor)))
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/floor"
 )
 
 // The codes of the findings.
@@ -35,13 +36,10 @@ const (
 )
 
 // A machine that crosses a "block" threshold accepts no work. Crossing a "warn" threshold only causes a warning.
+// Package floor has the thresholds for disk space and memory.
 const (
-	diskBlock   = 256 << 20
-	diskWarn    = 1 << 30
-	memoryBlock = 64 << 20
-	memoryWarn  = 256 << 20
-	inodeBlock  = 1000
-	inodeWarn   = 10000
+	inodeBlock = 1000
+	inodeWarn  = 10000
 
 	skewBlock = 60 * time.Second
 	skewWarn  = 10 * time.Second
@@ -234,10 +232,10 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	}
 	// Skip a file system that reports a size of 0, because it has no limit. ramfs and many FUSE mounts report that
 	// size.
-	if s := below(st.BytesFree, diskBlock, diskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
+	if s := below(st.BytesFree, floor.DiskBlock, floor.DiskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,
-			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s", size(st.BytesFree), where, size(diskWarn), size(diskBlock)),
+			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s", size(st.BytesFree), where, size(floor.DiskWarn), size(floor.DiskBlock)),
 			Remedy: "delete files on the file system of " + where,
 		})
 	}
@@ -258,13 +256,13 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the available memory: %w", err)
 	}
-	s := below(free, memoryBlock, memoryWarn)
+	s := below(free, floor.MemoryBlock, floor.MemoryWarn)
 	if s == "" {
 		return nil, nil
 	}
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
-		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s", size(free), size(memoryWarn), size(memoryBlock)),
+		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s", size(free), size(floor.MemoryWarn), size(floor.MemoryBlock)),
 		Remedy: "stop programs that use a lot of memory, or add memory",
 	}}, nil
 }

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/contrib/test/world"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
+	"fleet.example/fleet/plugins/sdk/floor"
 	"fleet.example/fleet/plugins/service/launchd"
 	"fleet.example/fleet/plugins/service/plain"
 )
@@ -120,7 +121,7 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 		}, "", ""},
 		"disk full":          {func(m *machine) { m.fs.BytesFree = 0 }, DiskFloor, "block"},
 		"disk low":           {func(m *machine) { m.fs.BytesFree = 500 << 20 }, DiskFloor, "warn"},
-		"disk at the floor":  {func(m *machine) { m.fs.BytesFree = diskBlock }, DiskFloor, "warn"},
+		"disk at the floor":  {func(m *machine) { m.fs.BytesFree = floor.DiskBlock }, DiskFloor, "warn"},
 		"no size limit":      {func(m *machine) { m.fs.BytesTotal, m.fs.BytesFree = 0, 0 }, "", ""},
 		"read-only":          {func(m *machine) { m.fs.ReadOnly = true }, DiskFloor, "block"},
 		"no inodes":          {func(m *machine) { m.fs.FilesFree = 3 }, InodeFloor, "block"},
