@@ -12,10 +12,10 @@ import (
 
 // busy describes the orders that are currently running or starting.
 type busy struct {
-	orders int
-	have   []string        // the IDs of these orders, for wire.OrderClaim.Have
-	lanes  map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
-	alone  bool            // one of these orders allows no other work to run alongside it
+	orders     int
+	have       []string        // the IDs of these orders, for wire.OrderClaim.Have
+	workspaces map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
+	alone      bool            // one of these orders allows no other work to run alongside it
 	// `unreported` is true if an order failed to start and the plane has not been told yet.
 	unreported bool
 }
@@ -23,13 +23,13 @@ type busy struct {
 // busy returns the orders that are running or starting. It holds r.mu throughout, because an order can leave
 // r.starting at any moment.
 func (r *Runner) busy() busy {
-	b := busy{lanes: map[string]bool{}}
+	b := busy{workspaces: map[string]bool{}}
 	machine := r.Gate.Machine()
-	add := func(n Name, lane string, alone bool) {
+	add := func(n Name, workspaceDigest string, alone bool) {
 		b.orders++
 		b.alone = b.alone || alone
-		if lane != "" {
-			b.lanes[lane] = true
+		if workspaceDigest != "" {
+			b.workspaces[workspaceDigest] = true
 		}
 		if n.Machine == machine {
 			b.have = append(b.have, n.ID)
@@ -40,11 +40,11 @@ func (r *Runner) busy() busy {
 	b.unreported = len(r.answers) > 0
 	for n, e := range r.Journal.Orders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
-			add(n, e.Lane, e.Alone)
+			add(n, e.WorkspaceDigest, e.Alone)
 		}
 	}
 	for n, s := range r.starting {
-		add(n, s.lane, s.alone)
+		add(n, s.workspaceDigest, s.alone)
 	}
 	return b
 }
@@ -72,7 +72,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	}
 	r.announced.Store(false) // clear it before the request, so that a check can set it again during the request
 	r.Journal.Forget(r.Now())
-	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.lanes)), Idle: b.orders == 0 && r.Sessions.Idle()})
+	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.workspaces)), Idle: b.orders == 0 && r.Sessions.Idle()})
 	if rejected(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil
 	}
@@ -104,7 +104,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("the plane sent an order that this machine does not accept", err)
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
-	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.Lane(o), o.Alone, offer.Claim, r.Now()}, r.busy()
+	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.WorkspaceDigest(o), o.Alone, offer.Claim, r.Now()}, r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
 	case errors.Is(err, errKnown):
@@ -113,7 +113,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	case err != nil:
-	case b.lanes[s.lane]:
+	case b.workspaces[s.workspaceDigest]:
 		err = waits(wire.CodeWorkspaceBusy)
 	case o.Alone && b.orders > 0:
 		err = waits(wire.CodeBusy)
@@ -158,7 +158,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		if code := r.Holds(); code != "" { // check again, because the preparation can take a long time
 			return waits(code)
 		}
-		err := r.Journal.Start(o, s.lane, session, s.fetched)
+		err := r.Journal.Start(o, s.workspaceDigest, session, s.fetched)
 		written = err == nil
 		return err
 	})

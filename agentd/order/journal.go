@@ -64,15 +64,15 @@ func (n *Name) UnmarshalText(b []byte) error {
 
 // Entry is what the journal remembers about an order.
 type Entry struct {
-	Session   string    `json:"session"`
-	State     string    `json:"state"` // wire.OrderRunning, wire.OrderDone or wire.OrderInterrupted
-	Exit      *int      `json:"exit,omitempty"`
-	Confirmed bool      `json:"confirmed,omitempty"` // the plane knows how the order ended
-	Lane      string    `json:"lane,omitempty"`      // see wire.OrderSubmission
-	Alone     bool      `json:"alone,omitempty"`
-	Replaces  string    `json:"replaces,omitempty"`
-	SignedAt  wire.Time `json:"signed_at"`
-	ExpiresAt wire.Time `json:"expires_at"`
+	Session         string    `json:"session"`
+	State           string    `json:"state"` // wire.OrderRunning, wire.OrderDone or wire.OrderInterrupted
+	Exit            *int      `json:"exit,omitempty"`
+	Confirmed       bool      `json:"confirmed,omitempty"` // the plane knows how the order ended
+	WorkspaceDigest string    `json:"lane,omitempty"`      // see wire.OrderSubmission
+	Alone           bool      `json:"alone,omitempty"`
+	Replaces        string    `json:"replaces,omitempty"`
+	SignedAt        wire.Time `json:"signed_at"`
+	ExpiresAt       wire.Time `json:"expires_at"`
 }
 
 // document is the content of the file.
@@ -230,14 +230,14 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session.
-func (j *Journal) Start(o *wire.Order, lane, session string, now time.Time) error {
+func (j *Journal) Start(o *wire.Order, workspaceDigest, session string, now time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.check(o, now); err != nil {
 		return err
 	}
 	n := Name{o.Machine, o.ID}
-	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, Lane: lane, Alone: o.Alone, Replaces: o.Replaces,
+	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: o.Alone, Replaces: o.Replaces,
 		SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	if err := j.save(); err != nil {
 		delete(j.orders, n)
@@ -256,7 +256,7 @@ func (j *Journal) Abandon(n Name) error {
 func (j *Journal) End(n Name, state string, exit *int) error {
 	return j.change(func() {
 		if e, ok := j.orders[n]; ok && e.State == wire.OrderRunning {
-			e.State, e.Exit, e.Lane, e.Alone = state, exit, "", false
+			e.State, e.Exit, e.WorkspaceDigest, e.Alone = state, exit, "", false
 			j.orders[n] = e
 		}
 	})

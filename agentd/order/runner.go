@@ -101,9 +101,9 @@ type Runner struct {
 
 // start is an order that is being started.
 type start struct {
-	lane  string
-	alone bool
-	claim int64 // see wire.OrderOffer
+	workspaceDigest string
+	alone           bool
+	claim           int64 // see wire.OrderOffer
 	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of
 	// its session, because preparing a workspace can take long.
 	fetched time.Time

@@ -114,20 +114,20 @@ func (p *honestPlane) ReportOrder(_ context.Context, id string, r wire.OrderRepo
 // new one.
 func (p *honestPlane) submit(id string) {
 	o := p.newOrder(id, time.Duration(1+p.rng.IntN(40))*6*time.Hour)
-	lane := ""
+	workspaceDigest := ""
 	switch p.rng.IntN(6) {
 	case 0:
 		o.Alone = true
 	case 1, 2:
 		o.Workspace = "site"
-		lane = p.r.Gate.Address.Lane(o)
+		workspaceDigest = p.r.Gate.Address.WorkspaceDigest(o)
 	}
 	sealed := p.sign(o)
 	if p.find(id) != nil {
 		return
 	}
 	p.note("submit %s, alone %t, workspace %q, expires %v", id, o.Alone, o.Workspace, o.ExpiresAt)
-	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, Lane: lane, ExpiresAt: wire.Time(o.ExpiresAt)}
+	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, WorkspaceDigest: workspaceDigest, ExpiresAt: wire.Time(o.ExpiresAt)}
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
 }
 

@@ -87,15 +87,15 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 		return nil, err
 	}
 	s.Content = a.digest("content", b)
-	s.Lane = a.Lane(o)
+	s.WorkspaceDigest = a.WorkspaceDigest(o)
 	if o.Replaces != "" {
 		s.Replaces = a.digest("replaces", []byte(o.Replaces))
 	}
 	return s, nil
 }
 
-// Lane returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
-func (a Address) Lane(o *wire.Order) string {
+// WorkspaceDigest returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
+func (a Address) WorkspaceDigest(o *wire.Order) string {
 	if o.Workspace == "" {
 		return ""
 	}

@@ -81,15 +81,15 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	again := submit(a, func(o *wire.Order) {
 		o.SignedAt.Time, o.ExpiresAt.Time = o.SignedAt.Add(time.Hour), o.ExpiresAt.Add(2*time.Hour)
 	})
-	if first.Content != again.Content || first.Lane != again.Lane || first.Replaces != again.Replaces {
+	if first.Content != again.Content || first.WorkspaceDigest != again.WorkspaceDigest || first.Replaces != again.Replaces {
 		t.Error("the same command at another time has other digests")
 	}
-	if other := submit(a, func(o *wire.Order) { o.Input = []byte("z") }); other.Content == first.Content || other.Lane != first.Lane {
+	if other := submit(a, func(o *wire.Order) { o.Input = []byte("z") }); other.Content == first.Content || other.WorkspaceDigest != first.WorkspaceDigest {
 		t.Error("other input has the same digest")
 	}
 	b := a
 	b.Audience = strings.Repeat("b2", 32)
-	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content || other.Lane == first.Lane || other.Replaces == first.Replaces {
+	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content || other.WorkspaceDigest == first.WorkspaceDigest || other.Replaces == first.Replaces {
 		t.Error("two machines have the same digests")
 	}
 }

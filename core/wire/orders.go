@@ -21,14 +21,14 @@ const MaxOrderAnswer = MaxSealedOrder/3*4 + 8<<10
 // "replaces" and "lane" are keyed digests. The key is the machine's Identity.OrderAudience, which the plane does not
 // know. These digests reveal only which orders are equal, which replace each other, and which must run in sequence.
 type OrderSubmission struct {
-	Machine   string `json:"machine"`
-	ID        string `json:"id"`
-	Content   string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
-	Replaces  string `json:"replaces,omitempty"` // the digest of Order.Replaces
-	Lane      string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
-	Alone     bool   `json:"alone,omitempty"`
-	ExpiresAt Time   `json:"expires_at"`
-	Sealed    []byte `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
+	Machine         string `json:"machine"`
+	ID              string `json:"id"`
+	Content         string `json:"content"`            // the digest of the command and its options; an ID cannot be reused with a different digest
+	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
+	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
+	Alone           bool   `json:"alone,omitempty"`
+	ExpiresAt       Time   `json:"expires_at"`
+	Sealed          []byte `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
 }
 
 // States of an order.
@@ -163,19 +163,19 @@ type OrderClaim struct {
 	// outdated list, so the plane might mark an order as cancelled although it is running. The machine's next report
 	// corrects that.
 	Have []string `json:"have,omitempty"`
-	Busy []string `json:"busy,omitempty"` // the lanes (OrderSubmission.Lane) whose workspaces are in use
+	Busy []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
 	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
 }
 
 // OrderOffer answers an OrderClaim.
 type OrderOffer struct {
-	ID     string  `json:"id,omitempty"`    // empty if no order can start now
-	Claim  int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
-	Lane   string  `json:"lane,omitempty"`
-	Sealed []byte  `json:"sealed,omitempty"`
-	LeaseS float64 `json:"lease_s,omitempty"` // see OrderLease
-	More   bool    `json:"more,omitempty"`    // more orders are waiting that can start now
-	NextS  float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
+	ID              string  `json:"id,omitempty"`    // empty if no order can start now
+	Claim           int64   `json:"claim,omitempty"` // how many times the plane has handed out this order
+	WorkspaceDigest string  `json:"lane,omitempty"`
+	Sealed          []byte  `json:"sealed,omitempty"`
+	LeaseS          float64 `json:"lease_s,omitempty"` // see OrderLease
+	More            bool    `json:"more,omitempty"`    // more orders are waiting that can start now
+	NextS           float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
 }
 
 // OrderReport tells the plane the state of a claimed order.

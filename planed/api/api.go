@@ -48,7 +48,7 @@ type Config struct {
 	CertificateLife time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
-	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see the lane type). Zero
+	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
@@ -74,7 +74,7 @@ type API struct {
 	failures login.Limiter
 	metrics  *metrics
 	health   health
-	running  [lanes]atomic.Int64
+	running  [callerClasses]atomic.Int64
 	calls    sync.Pool
 	logged   atomic.Int64 // when a store error was last logged, in Unix seconds
 	stamp    atomic.Pointer[stamp]
@@ -140,7 +140,7 @@ type call struct {
 	leave    func()        // releases the request's concurrency slots; nil if it holds none
 	told     bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
 	old      bool          // the request was sent to a plane URL that is being retired
-	machine  bool          // the request was assigned to machineLane
+	machine  bool          // the request was assigned to machineClass
 
 	made []byte // buffer for the answer to a check
 }
@@ -226,14 +226,14 @@ func (a *API) serve(rt *Route) http.Handler {
 var closeHeader = []string{"close"}
 
 func (a *API) admitAndRun(rt *Route, c *call) error {
-	lane := a.laneOf(rt, c)
-	c.machine = lane == machineLane
-	if n := a.running[lane].Add(1); n > a.width(lane) && rt.Path != wire.PathHealthz {
-		a.running[lane].Add(-1)
+	class := a.classOf(rt, c)
+	c.machine = class == machineClass
+	if n := a.running[class].Add(1); n > a.width(class) && rt.Path != wire.PathHealthz {
+		a.running[class].Add(-1)
 		a.metrics.shed.Inc()
 		return errShed
 	}
-	defer a.running[lane].Add(-1)
+	defer a.running[class].Add(-1)
 	if rt.Who.own() {
 		return rt.handle(a, c)
 	}

@@ -398,7 +398,7 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	refused := 0
 	w.api.Refused = func() { refused++ }
-	w.api.running[machineLane].Store(w.api.width(machineLane))
+	w.api.running[machineClass].Store(w.api.width(machineClass))
 	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
 		t.Fatal(rec.Code, rec.Header())
@@ -409,12 +409,12 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	if login, list := w.do("POST", wire.PathChallenge, "", ""), w.do("GET", wire.PathMachines, w.creds["owner"], ""); login.Code != 200 || list.Code != 200 {
 		t.Errorf("machines lock people out: login %d, list %d", login.Code, list.Code)
 	}
-	w.api.running[publicLane].Store(w.api.width(publicLane))
-	w.api.running[personLane].Store(w.api.width(personLane))
+	w.api.running[publicClass].Store(w.api.width(publicClass))
+	w.api.running[personClass].Store(w.api.width(personClass))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
 		t.Error(rec.Code)
 	}
-	w.api.running[machineLane].Store(0)
+	w.api.running[machineClass].Store(0)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
 		t.Error(rec.Code)
 	}

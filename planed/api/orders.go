@@ -30,7 +30,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad("%.64q is not a machine ID", s.Machine)
 	case !wire.IsOrderID(s.ID):
 		return bad("%.64q is not the ID of an order", s.ID)
-	case !isDigest(s.Content), s.Replaces != "" && !isDigest(s.Replaces), s.Lane != "" && !isDigest(s.Lane):
+	case !isDigest(s.Content), s.Replaces != "" && !isDigest(s.Replaces), s.WorkspaceDigest != "" && !isDigest(s.WorkspaceDigest):
 		return bad(`"content", "replaces" and "lane" must have 64 hexadecimal digits`)
 	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
 		return bad(`"sealed" must be encrypted with age`)
@@ -262,7 +262,7 @@ func (a *API) claimOrder(c *call) error {
 	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds()}
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
-		out.ID, out.Claim, out.Lane, out.Sealed, out.LeaseS = o.ID, o.Claims, o.Lane, did.Sealed, order.Lease.Seconds()
+		out.ID, out.Claim, out.WorkspaceDigest, out.Sealed, out.LeaseS = o.ID, o.Claims, o.WorkspaceDigest, did.Sealed, order.Lease.Seconds()
 	}
 	return c.answer(out)
 }

@@ -50,16 +50,16 @@ var (
 // Order is what the plane knows about an order. Stores keep it in this JSON format. The encrypted
 // text is stored separately.
 type Order struct {
-	Number    uint64 `json:"-"` // sequence number, assigned by the store
-	Machine   string `json:"machine"`
-	ID        string `json:"id"`
-	Submitter string `json:"submitter"` // a person's name
-	Owner     string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
-	Content   string `json:"content"`   // Content, Replaces and Lane are digests: see wire.OrderSubmission
-	Replaces  string `json:"replaces,omitempty"`
-	Lane      string `json:"lane,omitempty"`
-	Alone     bool   `json:"alone,omitempty"`
-	Size      int64  `json:"size"` // size of the encrypted text, in bytes
+	Number          uint64 `json:"-"` // sequence number, assigned by the store
+	Machine         string `json:"machine"`
+	ID              string `json:"id"`
+	Submitter       string `json:"submitter"` // a person's name
+	Owner           string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
+	Content         string `json:"content"`   // Content, Replaces and WorkspaceDigest are digests: see wire.OrderSubmission
+	Replaces        string `json:"replaces,omitempty"`
+	WorkspaceDigest string `json:"lane,omitempty"`
+	Alone           bool   `json:"alone,omitempty"`
+	Size            int64  `json:"size"` // size of the encrypted text, in bytes
 
 	State   string `json:"state"`
 	Blocker string `json:"blocker,omitempty"` // the blocker that made the machine return the order to the queue
@@ -79,7 +79,7 @@ type Order struct {
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	return &Order{Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, Lane: s.Lane,
+	return &Order{Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
 }
 

@@ -125,7 +125,7 @@ func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 }
 
 // queue returns one entry for each string. A string such as "claimed a" or "alone" contains flags, and optionally a
-// letter that names the order's workspace (its lane).
+// letter that names the order's workspace.
 func queue(words ...string) (all []Entry) {
 	for i, w := range words {
 		e := Entry{Number: uint64(i), ID: w, Submitter: "mo", ExpiresAt: now.Add(time.Hour)}
@@ -141,7 +141,7 @@ func queue(words ...string) (all []Entry) {
 				e.ExpiresAt = now
 			case "plain":
 			default:
-				e.Lane = Digest{f[0]}
+				e.WorkspaceDigest = Digest{f[0]}
 			}
 		}
 		all = append(all, e)
@@ -244,7 +244,7 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 
 func FuzzEntry(f *testing.F) {
 	o := example(1)
-	o.Lane, o.Replaces, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
+	o.WorkspaceDigest, o.Replaces, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
 	o.Claim(now)
 	b, err := o.Entry().MarshalBinary()
 	if err != nil {

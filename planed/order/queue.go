@@ -15,16 +15,16 @@ import (
 // Entry holds the fields that the plane needs to manage the queue of a machine. It is derived from the
 // Order. A queue can have thousands of entries, so they are stored in a compact binary format.
 type Entry struct {
-	Number    uint64
-	ID        string
-	Submitter string
-	Claimed   bool // the machine has claimed the order
-	Alone     bool
-	Size      int64
-	ExpiresAt time.Time
-	RetryAt   time.Time
-	Lane      Digest
-	Replaces  Digest
+	Number          uint64
+	ID              string
+	Submitter       string
+	Claimed         bool // the machine has claimed the order
+	Alone           bool
+	Size            int64
+	ExpiresAt       time.Time
+	RetryAt         time.Time
+	WorkspaceDigest Digest
+	Replaces        Digest
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
@@ -40,7 +40,7 @@ func digestOf(s string) (d Digest) {
 // Entry returns the order's entry in the queue of its machine.
 func (o *Order) Entry() Entry {
 	return Entry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
-		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, Lane: digestOf(o.Lane), Replaces: digestOf(o.Replaces)}
+		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces)}
 }
 
 const (
@@ -63,7 +63,7 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
 	b = binary.BigEndian.AppendUint64(b, uint64(milli(e.ExpiresAt)))
 	b = binary.BigEndian.AppendUint64(b, uint64(milli(e.RetryAt)))
-	b = append(append(b, e.Lane[:]...), e.Replaces[:]...)
+	b = append(append(b, e.WorkspaceDigest[:]...), e.Replaces[:]...)
 	b = append(append(b, byte(len(e.ID))), e.ID...)
 	return append(b, e.Submitter...), nil
 }
@@ -78,7 +78,7 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
-	copy(e.Lane[:], b[25:])
+	copy(e.WorkspaceDigest[:], b[25:])
 	copy(e.Replaces[:], b[41:])
 	id := int(b[fixedBytes])
 	e.ID, e.Submitter = string(b[fixedBytes+1:fixedBytes+1+id]), string(b[fixedBytes+1+id:])
@@ -110,8 +110,8 @@ type Claim struct {
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
 	out := Claim{Have: c.Have, Idle: c.Idle}
-	for _, lane := range c.Busy {
-		out.Busy = append(out.Busy, digestOf(lane))
+	for _, workspaceDigest := range c.Busy {
+		out.Busy = append(out.Busy, digestOf(workspaceDigest))
 	}
 	return out
 }
@@ -123,8 +123,8 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 // have been lost, so the plane hands that order out again first. Otherwise, the machine gets the oldest
 // waiting order that can start:
 //
-//   - A lane contains the orders for one workspace. They start first come, first served. An order that
-//     cannot start therefore holds back the later ones of its lane.
+//   - The orders for one workspace start first come, first served. An order that
+//     cannot start therefore holds back the later ones of its workspace.
 //   - An order that must run alone starts only if nothing else runs on the machine. No other order
 //     starts while it runs.
 func Next(queue []Entry, c Claim, now time.Time) int {
@@ -138,16 +138,16 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			if e.Alone {
 				return -1
 			}
-			busy[e.Lane], idle = true, false
+			busy[e.WorkspaceDigest], idle = true, false
 		}
 	}
 	for _, again := range []bool{true, false} {
 		for i, e := range queue {
 			switch {
 			case e.Claimed != again, again && slices.Contains(c.Have, e.ID), !e.Claimed && !now.Before(e.ExpiresAt):
-			case e.Lane != Digest{} && busy[e.Lane]:
+			case e.WorkspaceDigest != Digest{} && busy[e.WorkspaceDigest]:
 			case e.Alone && !idle, !c.soon && now.Before(e.RetryAt):
-				busy[e.Lane] = true
+				busy[e.WorkspaceDigest] = true
 			default:
 				return i
 			}
@@ -171,9 +171,9 @@ func Waiting(queue []Entry) bool {
 // Behind returns wire.OrderWaitsTurn if another order of the machine must end before this one can
 // start, and otherwise "".
 func Behind(queue []Entry, o *Order) string {
-	lane := digestOf(o.Lane)
+	workspaceDigest := digestOf(o.WorkspaceDigest)
 	for _, e := range queue {
-		earlier := e.Number < o.Number && lane != Digest{} && e.Lane == lane
+		earlier := e.Number < o.Number && workspaceDigest != Digest{} && e.WorkspaceDigest == workspaceDigest
 		if e.Number != o.Number && (earlier || e.Claimed && (e.Alone || o.Alone)) {
 			return wire.OrderWaitsTurn
 		}

@@ -2,40 +2,40 @@ package api
 
 import "fleet.example/fleet/core/wire"
 
-// lane is a group of callers with its own limit on concurrent requests. The limits are independent, so a wave
+// callerClass is a group of callers with its own limit on concurrent requests. The limits are independent, so a wave
 // of reconnecting machines cannot lock out people, and a flood of logins cannot lock out machines (R19).
-type lane int
+type callerClass int
 
 const (
-	machineLane lane = iota
-	publicLane       // logins, and other requests without a credential
-	personLane
-	lanes
+	machineClass callerClass = iota
+	publicClass              // logins, and other requests without a credential
+	personClass
+	callerClasses
 )
 
-func (a *API) laneOf(rt *Route, c *call) lane {
+func (a *API) classOf(rt *Route, c *call) callerClass {
 	switch rt.Who {
 	case Machine:
-		return machineLane
+		return machineClass
 	// These routes need no gate token. However, a caller with neither a valid gate token nor a client certificate
-	// goes to publicLane, so that such callers cannot fill machineLane.
+	// goes to publicClass, so that such callers cannot fill machineClass.
 	case Sleeper:
 		if a.Gate != nil && verified(c.r.TLS) == nil {
 			if _, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate)); !ok {
-				return publicLane
+				return publicClass
 			}
 		}
-		return machineLane
+		return machineClass
 	case Public, Enrolling:
-		return publicLane
+		return publicClass
 	}
-	return personLane
+	return personClass
 }
 
-// width returns the limit on concurrent requests for l. Machines get half of MaxConcurrent, so that they
+// width returns the limit on concurrent requests for a class. Machines get half of MaxConcurrent, so that they
 // cannot fill the store's write queue.
-func (a *API) width(l lane) int64 {
-	if l == machineLane {
+func (a *API) width(class callerClass) int64 {
+	if class == machineClass {
 		return int64(a.MaxConcurrent+1) / 2
 	}
 	return int64(a.MaxConcurrent)

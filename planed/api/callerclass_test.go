@@ -13,16 +13,16 @@ func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
 	a, rt := &API{}, &Route{Path: wire.PathCertificate, Who: Sleeper}
 	ctx, hangUp := context.WithCancel(t.Context())
 	c := &call{r: httptest.NewRequestWithContext(ctx, "POST", rt.Path, nil)}
-	open := a.laneOf(rt, c)
+	open := a.classOf(rt, c)
 	a.Gate = gate.New("unread", "")
-	if gated := a.laneOf(rt, c); open != machineLane || gated != publicLane {
-		t.Errorf("a request without a gate token has lane %d on an open plane, and %d on a gated one", open, gated)
+	if gated := a.classOf(rt, c); open != machineClass || gated != publicClass {
+		t.Errorf("a request without a gate token has class %d on an open plane, and %d on a gated one", open, gated)
 	}
 	if lostCheck(rt, c, errShed) {
 		t.Error("an abandoned body counts")
 	}
 	if c.machine = true; !lostCheck(rt, c, errShed) {
-		t.Error("a full lane does not count")
+		t.Error("a full class does not count")
 	}
 	if hangUp(); lostCheck(rt, c, errShed) {
 		t.Error("a caller that hung up counts")
