@@ -1,4 +1,4 @@
-package cli
+package cli_test
 
 import (
 	"bytes"
@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -125,7 +127,7 @@ func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) 
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
-func (a *fakeAgents) open(_ context.Context, c *command.Call, m fanout.Machine) (Target, error) {
+func (a *fakeAgents) open(_ context.Context, c *command.Call, m fanout.Machine) (reach.Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
@@ -140,7 +142,7 @@ func (a *fakeAgents) open(_ context.Context, c *command.Call, m fanout.Machine) 
 
 func (a *fakeAgents) run(args ...string) (out, errOut string, exit int) {
 	a.t.Helper()
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: DataPath(Reach{Find: fanout.Linked, Open: a.open})}
+	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: agentcmd.Commands(reach.Reach{Find: fanout.Linked, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.getenv})
 	return o.String(), e.String(), exit

@@ -1,11 +1,15 @@
 package cli
 
 import (
-	"context"
 	"os"
 	"slices"
 	"syscall"
 
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/ordercmd"
+	"fleet.example/fleet/core/cli/planecmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
@@ -14,59 +18,49 @@ import (
 
 // Main runs fleet-front and returns its exit code.
 func Main(args []string, std command.IO, version string) int {
-	app := App(std.Getenv, version)
-	passOn(app.Commands)
-	whole := func() *command.App { return App(std.Getenv, version) }
-	app.Commands = append(app.Commands, command.ManualCommand(whole, "1"),
-		command.CompleteCommand(whole, command.Completer{Values: completeValues, External: completeExternal}))
-	return app.Main(orGreeting(args), std)
+	args = planecmd.OrGreeting(args)
+	app := App(std.Getenv, version, Commands(version, reach.OverLinks()))
+	if !app.Has(args) {
+		return becomeHost(args, std)
+	}
+	return app.Main(args, std)
 }
 
-// App defines the complete fleet command line, including the commands that fleet-host implements.
-func App(getenv func(string) string, version string) *command.App {
-	return &command.App{Name: "fleet", Summary: "manage machines that accept no inbound connections", Version: version,
-		Flags: operator.CommonFlags(), Signals: true, Commands: Commands(version), Topics: topics, Examples: Examples,
-		External: func() []*command.Command { return externalCommands(getenv("PATH")) },
-		Config:   func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
+// App returns the program fleet with the given commands.
+func App(getenv func(string) string, version string, commands []*command.Command) *command.App {
+	return &command.App{
+		Name:      "fleet",
+		Summary:   "manage machines that accept no inbound connections",
+		Version:   version,
+		Flags:     operator.CommonFlags(),
+		Commands:  commands,
+		Topics:    topics,
+		Examples:  examples,
+		ShortHelp: true,
+		Signals:   true,
+		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }
 
-// Commands returns all fleet commands, in the order in which fleet help lists them. Commands that need SSH or
-// plugins have no Run function here: package host implements them, and fleet-front hands them over to
-// fleet-host.
-func Commands(version string) []*command.Command {
-	return slices.Concat([]*command.Command{
-		loginCommand(), logoutCommand(), whoamiCommand(), webCommand(),
-		testCommand(), trustCommand(), installCommand(), approveCommand(), denyCommand(), updateCommand(), rollbackCommand(), uninstallCommand(),
-		overviewCommand(), lsCommand(), showCommand(), waitCommand(), hostCommand(), renameCommand(), labelCommand(), rotateCommand(), drillCommand(), transferCommand(), deleteCommand(),
-		proxyCommand(), sshConfigCommand(),
-	}, DataPath(overLinks()), []*command.Command{
-		signersCommand(), auditCommand(), tokenCommand(), personCommand(),
-		pluginCommand(), artifactCommand(version), muxCommand(), configCommand(), command.CompletionCommand(groupTools), versionCommand(version),
-	})
+// Commands returns the commands that need neither SSH nor plugins. Package host adds the others, and decides their
+// places in the help.
+func Commands(version string, via reach.Reach) []*command.Command {
+	return slices.Concat(
+		agentcmd.Commands(via),
+		planecmd.Commands(),
+		localcmd.Commands(version),
+		[]*command.Command{ordercmd.Command(via)},
+	)
 }
 
-// passOn makes fleet-front start fleet-host for each command that this package does not implement.
-func passOn(table []*command.Command, group ...string) {
-	for _, c := range table {
-		name := append(slices.Clone(group), c.Name)
-		passOn(c.Sub, name...)
-		if c.Run == nil && len(c.Sub) == 0 {
-			c.Raw = becomeHost(name)
-		}
+// becomeHost replaces this process with fleet-host, and passes the arguments on. It returns only if that fails.
+func becomeHost(args []string, std command.IO) (exit int) {
+	program, err := mux.Executable()
+	if err == nil {
+		err = syscall.Exec(program, append([]string{"fleet-host"}, args[1:]...), os.Environ())
 	}
-}
-
-// becomeHost returns a handler that replaces this process with fleet-host, keeping the same arguments.
-func becomeHost(name []string) func(context.Context, command.IO, []string) int {
-	return func(_ context.Context, std command.IO, args []string) int {
-		program, err := mux.Executable()
-		if err == nil {
-			err = syscall.Exec(program, slices.Concat([]string{"fleet-host"}, name, args), os.Environ())
-		}
-		f := fault.Of(err)
-		f.Msg = "cannot run fleet-host: " + f.Msg
-		command.PrintError(std.Stderr, "fleet", f)
-		return f.Exit
-	}
+	f := fault.Of(err)
+	f.Msg = "cannot run fleet-host: " + f.Msg
+	command.PrintError(std.Stderr, "fleet", f)
+	return f.Exit
 }

@@ -1,4 +1,4 @@
-package cli
+package cli_test
 
 import (
 	"context"
@@ -13,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -246,7 +249,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 // A write of links.json allocates memory for every link, so the allocations show how often the file is written.
 func TestImportWritesLinksOnce(t *testing.T) {
 	const n = 500
-	f, doc := newFake(t), linksDoc{Schema: wire.SchemaLinks}
+	f, doc := newFake(t), localcmd.LinksDoc{Schema: wire.SchemaLinks}
 	for i := range n {
 		doc.Links = append(doc.Links, operator.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
 	}
@@ -275,12 +278,12 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 			}
 			return wire.Machine{ID: idWeb, Presence: wire.Present}, nil
 		}
-		got, err := await(t.Context(), m, waitTests["present"], "present", 0, fetch)
+		got, err := ask.Until(t.Context(), m, planecmd.WaitTests["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
 			t.Error(got, err, asked)
 		}
 		start = time.Now()
-		_, err = await(t.Context(), m, waitTests["stopped"], "stopped", 30*time.Second, fetch)
+		_, err = ask.Until(t.Context(), m, planecmd.WaitTests["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Error(err, time.Since(start))
 		}
@@ -288,13 +291,13 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		// timeout.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
-		if _, err = await(ctx, m, waitTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
+		if _, err = ask.Until(ctx, m, planecmd.WaitTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
 			t.Error(err)
 		}
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
-		if _, err = await(t.Context(), m, waitTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
+		if _, err = ask.Until(t.Context(), m, planecmd.WaitTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
 			t.Error(err)
 		}
 	})
@@ -302,7 +305,7 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 
 func TestAbsentMachineIsNotReady(t *testing.T) {
 	m := sampleMachines()[0]
-	if !waitTests["ready"](m) {
+	if !planecmd.WaitTests["ready"](m) {
 		t.Error("ready")
 	}
 	for _, change := range []func(*wire.Machine){
@@ -312,7 +315,7 @@ func TestAbsentMachineIsNotReady(t *testing.T) {
 		func(m *wire.Machine) { m.Readiness.State = wire.Blocked },
 	} {
 		not := m
-		if change(&not); waitTests["ready"](not) {
+		if change(&not); planecmd.WaitTests["ready"](not) {
 			t.Errorf("%+v", not)
 		}
 	}
@@ -342,7 +345,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 		var out, errOut strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&errOut), Getenv: func(string) string { return "" }}
 		c.JSONLines = true
-		err := watchMachines(ctx, c, listView{}, fetch)
+		err := planecmd.WatchMachines(ctx, c, planecmd.ListView{}, fetch)
 		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
 			t.Error(err, errOut.String())
 		}

@@ -1,4 +1,6 @@
-// Package cli implements the fleet-front program and holds the table of all fleet commands. It imports no SSH
-// client or plugin code, so that fleet-front starts in a few milliseconds. Commands that need SSH or plugins
-// run in fleet-host. The package uses the agent and the plane only through their APIs.
+// Package cli is the program fleet-front. It runs the commands that need neither SSH nor plugins, and starts in a few
+// milliseconds because it links neither. It leaves everything else to fleet-host, which has the whole table of
+// commands: the other commands, the list of commands in the help, completion, and programs on PATH.
+//
+// The commands are in the packages below this one. Each is a file of its name.
 package cli

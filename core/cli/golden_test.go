@@ -1,4 +1,4 @@
-package cli
+package cli_test
 
 import (
 	"crypto/sha256"
@@ -9,6 +9,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/planecmd"
+	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
@@ -107,14 +110,14 @@ func TestTablesAtDifferentWidths(t *testing.T) {
 		{Host: "far", Destination: "dana@10.0.0.1:2222", State: wire.MuxDown, Since: *at("2026-01-02T03:04:01Z"),
 			Error: "cannot reach dana@10.0.0.1:2222: dial tcp 10.0.0.1:2222: connect: connection refused"},
 		{Host: "box", Destination: "dana@box:22", State: wire.MuxReconnecting, Since: *at("2026-01-02T03:04:04Z")}}}
-	for name, g := range map[string]func() *grid{
-		"grid-links": func() *grid { return linkGrid(links, now) }, "grid-persons": func() *grid { return personGrid(samplePersons(), now) }, "grid-keys": func() *grid { return keyGrid(samplePersons()[1].Keys, now) },
-		"grid-tokens":   func() *grid { return tokenGrid(tokens, now) },
-		"grid-machines": func() *grid { return machineGrid(sampleMachines()) }, "grid-mux": func() *grid { return muxGrid(shared, now) }, "grid-audit": func() *grid { return auditGrid(chain(2)) },
+	for name, g := range map[string]func() *view.Grid{
+		"grid-links": func() *view.Grid { return localcmd.LinkGrid(links, now) }, "grid-persons": func() *view.Grid { return planecmd.PersonGrid(samplePersons(), now) }, "grid-keys": func() *view.Grid { return planecmd.KeyGrid(samplePersons()[1].Keys, now) },
+		"grid-tokens":   func() *view.Grid { return planecmd.TokenGrid(tokens, now) },
+		"grid-machines": func() *view.Grid { return planecmd.MachineGrid(sampleMachines()) }, "grid-mux": func() *view.Grid { return localcmd.MuxGrid(shared, now) }, "grid-audit": func() *view.Grid { return planecmd.AuditGrid(chain(2)) },
 	} {
 		var plainText, coloured, wide strings.Builder
-		for _, s := range []screen{{&plainText, 80, false}, {&coloured, 80, true}, {&wide, 200, false}} {
-			if err := g().write(s); err != nil {
+		for _, s := range []view.Screen{{W: &plainText, Width: 80, Color: false}, {W: &coloured, Width: 80, Color: true}, {W: &wide, Width: 200, Color: false}} {
+			if err := g().Write(s); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -150,7 +153,7 @@ func FuzzCleanAndFit(f *testing.F) {
 		if n < 1 || n > 1000 {
 			return
 		}
-		got := fit(s, n)
+		got := view.Fit(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
 			t.Errorf("%q", got)
 		}
@@ -165,7 +168,7 @@ func FuzzCleanAndFit(f *testing.F) {
 func FuzzParseLinks(f *testing.F) {
 	f.Add([]byte(`{"schema":"fleet.links/v1","plane":"https://plane","links":[{"machine":"` + idWeb + `","host":"web"}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		doc, err := parseLinks(b)
+		doc, err := localcmd.ParseLinks(b)
 		if err != nil {
 			return
 		}

@@ -1,4 +1,4 @@
-package cli
+package cli_test
 
 import (
 	"bytes"
@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli/host"
+	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
@@ -287,7 +289,7 @@ func (p *fakePlane) ask(w http.ResponseWriter, r *http.Request) {
 // hear simulates the next check of a machine. If the machine is present and was asked to rotate, it
 // rotates.
 func (p *fakePlane) hear(i int) {
-	if m := &p.machines[i]; m.Requests.Rotate != nil && m.Presence == wire.Present && hindered(*m) == nil {
+	if m := &p.machines[i]; m.Requests.Rotate != nil && m.Presence == wire.Present && planecmd.Hindered(*m) == nil {
 		m.Requests.Rotate = nil
 		m.Credential.Generation++
 		m.Credential.IssuedAt = at("2026-01-02T03:05:00Z")
@@ -318,7 +320,7 @@ func (p *fakePlane) run(args ...string) (out, errOut string, exit int) {
 func (p *fakePlane) runOnFakeClock(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
-	app := App(p.getenv, "1.2.3")
+	app := host.App(p.getenv, host.Build{Version: "1.2.3"})
 	app.Signals = false // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {
@@ -330,7 +332,7 @@ func (p *fakePlane) runOnFakeClock(args ...string) (out, errOut string, exit int
 func (p *fakePlane) runWith(stdin string, args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	var o, e bytes.Buffer
-	exit = Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.getenv}, "1.2.3")
+	exit = host.Main(planecmd.OrGreeting(append([]string{"fleet"}, args...)), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.getenv}, host.Build{Version: "1.2.3"})
 	return o.String(), e.String(), exit
 }
 

@@ -1,4 +1,4 @@
-package cli
+package cli_test
 
 import (
 	"net/http"
@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
@@ -24,9 +25,9 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 		wire.MaterialURL:   "https://elsewhere.example",
 		wire.MaterialTrust: strings.Repeat(known.RootsPEM()+"\n", 2),
 	} {
-		s := &signedMover{what: what, known: known}
+		s := &planecmd.SignedMover{What: what, Known: known}
 		var req wire.RotationRequest
-		err := s.abort(t.Context(), func() (wire.MaterialRotation, error) {
+		err := s.Abort(t.Context(), func() (wire.MaterialRotation, error) {
 			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, Next: 3, Planes: []string{known.URL()}}, nil
 		}, &req)
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {

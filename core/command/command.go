@@ -38,6 +38,9 @@ type App struct {
 	// one command. Each example is a comment line that starts with "# ", followed by the lines to type.
 	Examples string
 
+	// ShortHelp makes `help` list only the basic commands. `help all` lists everything.
+	ShortHelp bool
+
 	// Signals, if true, makes SIGINT and SIGTERM cancel the command's context. Daemons that handle signals
 	// themselves leave it false.
 	Signals bool
@@ -85,8 +88,7 @@ type Command struct {
 	// first argument is the name of a verb, it always selects that verb. A verb has its own flags.
 	Verbs  []*Command
 	Hidden bool // omit the command from the help
-	// Basic marks a command that a person needs in the first week. If a program has such commands, its help lists
-	// only these, and `help all` lists the others too.
+	// Basic marks a command that a person needs in the first week (see App.ShortHelp).
 	Basic bool
 	Mux   Mux
 

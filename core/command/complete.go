@@ -124,6 +124,9 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 		if !slices.Contains(before, "help") {
 			return completion{found: append(found, Candidate{"help", "describe a command"})}
 		}
+		if a.ShortHelp {
+			found = append(found, Candidate{allCommands, "list all commands"})
+		}
 		for _, t := range a.Topics {
 			found = append(found, Candidate{t.Name, t.Summary})
 		}

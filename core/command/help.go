@@ -12,7 +12,10 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
-// resolveHelp resolves the arguments of `help [COMMAND… | TOPIC]`.
+// allCommands is the argument of `help` that lists every command.
+const allCommands = "all"
+
+// resolveHelp resolves the arguments of `help [COMMAND… | TOPIC | all]`.
 func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) {
 	inv.help = true
 	table := slices.Concat(a.Commands, a.external())
@@ -22,6 +25,10 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 		}
 		c := find(table, name)
 		if c == nil {
+			if i == 0 && name == allCommands {
+				inv.all = true
+				return inv, nil
+			}
 			if i == 0 {
 				for _, t := range a.Topics {
 					if t.Name == name {
@@ -50,7 +57,7 @@ func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error
 		}
 	}
 	near := meant(name, names, func(n string) string { return said + " " + n })
-	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joined(near, said+" lists them"))
+	return fault.Usagef("unknown command or topic %q", name).WithHint("%s", joined(near, a.helpOf(inv.path)+" lists them"))
 }
 
 func (a *App) unknownCommand(inv *invocation) error {
@@ -60,7 +67,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 	}
 	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
 	return fault.Usagef("%s has no command %q", name, inv.unknown).
-		WithHint("%s", joined(near, commandLine(a.Name, "help", inv.path)+" lists the commands"))
+		WithHint("%s", joined(near, a.helpOf(inv.path)+" lists the commands"))
 }
 
 // commandLine builds a command line such as "fleet help person key". In this example, `word` is "help". It may also
@@ -112,38 +119,77 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 	switch {
 	case inv.topic != "":
 		fmt.Fprintln(w, paragraphs(inv.topic))
-	case inv.leaf == nil:
-		fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-		listCommands(w, slices.Concat(a.Commands, a.external()))
-		if len(a.Topics) > 0 {
-			fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
-			for _, t := range a.Topics {
-				listed(w, t.Name, 12, t.Summary)
-			}
-		}
-		listFlags(w, "Global flags, for every command", a.Flags)
+	case inv.leaf != nil:
+		a.describeCommand(w, inv)
+	case a.ShortHelp && !inv.all:
+		a.listBasic(w, inv)
 	default:
-		fmt.Fprintf(w, "%s\n\n%s\n", Wrap("Usage: "+a.usageLine(inv), "    "), Wrap(upperFirst(inv.leaf.Summary)+".", ""))
-		if inv.leaf.Help != "" {
-			fmt.Fprintf(w, "\n%s\n", paragraphs(inv.leaf.Help))
-		}
-		listCommands(w, inv.leaf.Sub)
-		listCommands(w, inv.leaf.Verbs)
-		listFlags(w, "Flags", inv.flags[len(a.Flags):])
-		for i, example := range a.examplesOf(inv.path) {
-			if i == 0 {
-				fmt.Fprint(w, "\nExamples:")
-			}
-			fmt.Fprintf(w, "\n  %s\n", strings.ReplaceAll(example, "\n", "\n  "))
-		}
-		if len(a.Flags) > 0 {
-			fmt.Fprintf(w, "\n%s help lists the global flags.\n", a.Name)
-		}
+		a.listAll(w, inv)
 	}
 	if err := page.Flush(); err != nil {
 		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
 	}
 	return fault.OK
+}
+
+// fullHelp returns the command line that lists all commands, topics and global flags.
+func (a *App) fullHelp() string {
+	if a.ShortHelp {
+		return a.Name + " help " + allCommands
+	}
+	return a.Name + " help"
+}
+
+// helpOf returns the command line that lists all subcommands of a group, or of the program if path is empty.
+func (a *App) helpOf(path []*Command) string {
+	if len(path) == 0 {
+		return a.fullHelp()
+	}
+	return commandLine(a.Name, "help", path)
+}
+
+// listBasic prints the basic commands, on one screen.
+func (a *App) listBasic(w io.Writer, inv *invocation) {
+	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n\nCommands:\n", a.Name, a.Summary, a.usageLine(inv))
+	for _, c := range a.Commands {
+		if c.Basic {
+			listed(w, c.Name, 12, c.Summary)
+		}
+	}
+	fmt.Fprintf(w, "\n%s lists all commands, topics and global flags.\n", a.fullHelp())
+}
+
+// listAll prints all commands, the topics and the global flags.
+func (a *App) listAll(w io.Writer, inv *invocation) {
+	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
+	listCommands(w, slices.Concat(a.Commands, a.external()))
+	if len(a.Topics) > 0 {
+		fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
+		for _, t := range a.Topics {
+			listed(w, t.Name, 12, t.Summary)
+		}
+	}
+	listFlags(w, "Global flags, for every command", a.Flags)
+}
+
+// describeCommand prints the help page of one command.
+func (a *App) describeCommand(w io.Writer, inv *invocation) {
+	fmt.Fprintf(w, "%s\n\n%s\n", Wrap("Usage: "+a.usageLine(inv), "    "), Wrap(upperFirst(inv.leaf.Summary)+".", ""))
+	if inv.leaf.Help != "" {
+		fmt.Fprintf(w, "\n%s\n", paragraphs(inv.leaf.Help))
+	}
+	listCommands(w, inv.leaf.Sub)
+	listCommands(w, inv.leaf.Verbs)
+	for i, example := range a.examplesOf(inv.path) {
+		if i == 0 {
+			fmt.Fprint(w, "\nExamples:")
+		}
+		fmt.Fprintf(w, "\n  %s\n", strings.ReplaceAll(example, "\n", "\n  "))
+	}
+	listFlags(w, "Flags", inv.flags[len(a.Flags):])
+	if len(a.Flags) > 0 {
+		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelp())
+	}
 }
 
 // Width is the maximum length of a line on a terminal, in characters.

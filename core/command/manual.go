@@ -62,10 +62,10 @@ func (a *App) manual(section string) (pages []*manPage) {
 		p.text("SYNOPSIS", a.usageLine(inv))
 		p.text("DESCRIPTION", upperFirst(c.Summary)+".\n\n"+strings.Trim(c.Help, "\n"))
 		p.commands(slices.Concat(c.Sub, c.Verbs))
-		p.flags("FLAGS", inv.flags[len(a.Flags):])
 		if examples := a.examplesOf(path); len(examples) > 0 {
 			fmt.Fprintf(p, ".SH EXAMPLES\n.nf\n%s\n.fi\n", roff(strings.Join(examples, "\n\n")))
 		}
+		p.flags("FLAGS", inv.flags[len(a.Flags):])
 		p.text("SEE ALSO", a.Name+"("+section+")")
 	})
 	return pages

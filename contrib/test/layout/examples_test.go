@@ -9,6 +9,7 @@ import (
 
 	agentd "fleet.example/fleet/agentd/cli"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/host"
 	"fleet.example/fleet/core/command"
 	planed "fleet.example/fleet/planed/cli"
 )
@@ -16,19 +17,21 @@ import (
 func noVariables(string) string { return "" }
 
 func TestEveryCommandHasExamplesThatParse(t *testing.T) {
-	for dir, app := range map[string]*command.App{"core": cli.App(noVariables, "1"), "planed": planed.App("1"), "agentd": agentd.App("1")} {
+	for dir, app := range map[string]*command.App{"core": host.App(noVariables, host.Build{Version: "1"}), "planed": planed.App("1"), "agentd": agentd.App("1")} {
 		if err := app.CheckExamples(t.Context()); err != nil {
 			t.Errorf("correct %s/cli/examples.txt:\n%v", dir, err)
 		}
 	}
-	if front, host := help(t, "fleet", "install"), help(t, "fleet-host", "install"); front != host || !strings.Contains(host, "\nExamples:\n") {
-		t.Errorf("want the same page with examples from both programs, got:\n%s\n%s", front, host)
+	var front strings.Builder
+	cli.Main([]string{"fleet", "help", "exec"}, command.IO{Stdout: &front, Getenv: noVariables}, "1")
+	if whole := help(t, "fleet", "exec"); front.String() != whole || !strings.Contains(whole, "\nExamples:\n") {
+		t.Errorf("want the same page with examples from both programs, got:\n%s\n%s", &front, whole)
 	}
 }
 
 func TestGlobalFlagsAreListedOnce(t *testing.T) {
 	const entry = "\n  --no-input "
-	root := help(t, "fleet")
+	root := help(t, "fleet", "all")
 	if strings.Count(root, entry) != 1 {
 		t.Errorf("fleet help must list the global flags once:\n%s", root)
 	}
@@ -49,7 +52,7 @@ func TestManualPagesShowTheHelp(t *testing.T) {
 		if exit := programs[program]([]string{program, "__manual", dir}, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}); exit != 0 {
 			t.Fatal(out.String())
 		}
-		for _, name := range listed(help(t, program)) {
+		for _, name := range listed(help(t, program, "all")) {
 			if found, _ := filepath.Glob(dir + "/*/" + program + "-" + name + ".?"); len(found) != 1 {
 				t.Errorf("%s %s has the pages %q, want one", program, name, found)
 			}

@@ -7,7 +7,6 @@ import (
 	"unicode/utf8"
 
 	agentd "fleet.example/fleet/agentd/cli"
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/host"
 	"fleet.example/fleet/core/command"
 	planed "fleet.example/fleet/planed/cli"
@@ -15,14 +14,13 @@ import (
 
 // programs maps the name of each program that has help pages to its main function.
 var programs = map[string]func(args []string, std command.IO) int{
-	"fleet":      func(args []string, std command.IO) int { return cli.Main(args, std, "1") },
-	"fleet-host": func(args []string, std command.IO) int { return host.Main(args, std, host.Build{Version: "1"}) },
-	"planed":     func(args []string, std command.IO) int { return planed.Main(args, std, "1") },
-	"agentd":     func(args []string, std command.IO) int { return agentd.Main(args, std, "1") },
+	"fleet":  func(args []string, std command.IO) int { return host.Main(args, std, host.Build{Version: "1"}) },
+	"planed": func(args []string, std command.IO) int { return planed.Main(args, std, "1") },
+	"agentd": func(args []string, std command.IO) int { return agentd.Main(args, std, "1") },
 }
 
 // hidden lists the commands that are deliberately missing from the help.
-var hidden = map[string][]string{"fleet-host": {"mux serve", "plugin relay", "sign-statement"}}
+var hidden = map[string][]string{"fleet": {"mux serve", "plugin relay", "sign-statement"}}
 
 func help(t *testing.T, program string, words ...string) string {
 	t.Helper()
@@ -61,7 +59,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 				}
 			}
 		}
-		root := help(t, program)
+		root := help(t, program, "all")
 		check(root)
 		for _, name := range listed(root) {
 			page := help(t, program, name)

@@ -17,9 +17,12 @@ import (
 	"fleet.example/fleet/contrib/test/programs"
 )
 
-// binaries is the directory of the tested programs: the real fleet and planed, and a fleet-host
-// that prints its arguments.
+// binaries is the directory of the tested programs: the real fleet, its helpers, and planed.
 var binaries string
+
+// withSayingHost is a directory with the real fleet and fleet-front, and a fleet-host that prints its arguments.
+// Scripts find it in $SAYING.
+var withSayingHost string
 
 const sayingHost = `#!/bin/sh
 echo "fleet-host: $*"
@@ -32,10 +35,19 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaries = dir
-	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-front", "planed"); err != nil {
+	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-front", "fleet-host", "planed"); err != nil {
 		panic(err)
 	}
-	if err := os.WriteFile(bin("fleet-host"), []byte(sayingHost), 0o755); err != nil {
+	withSayingHost = filepath.Join(dir, "saying")
+	if err := os.Mkdir(withSayingHost, 0o755); err != nil {
+		panic(err)
+	}
+	for _, name := range []string{"fleet", "fleet-front"} {
+		if err := os.Link(bin(name), filepath.Join(withSayingHost, name)); err != nil {
+			panic(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(withSayingHost, "fleet-host"), []byte(sayingHost), 0o755); err != nil {
 		panic(err)
 	}
 	code := m.Run()
@@ -53,6 +65,7 @@ func TestScripts(t *testing.T) {
 			e.Setenv("PATH", binaries+string(os.PathListSeparator)+path)
 			e.Setenv("HOME", filepath.Join(e.WorkDir, "home"))
 			e.Setenv("BIN", binaries)
+			e.Setenv("SAYING", withSayingHost)
 			e.Setenv("TERM", "xterm")
 			e.Setenv("TZ", "UTC")
 			return os.MkdirAll(filepath.Join(e.WorkDir, "home"), 0o700)

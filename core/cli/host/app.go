@@ -2,15 +2,20 @@
 // runs the server that shares SSH connections. People never start fleet-host directly: fleet-front starts it
 // and passes on the command line, as git does with its helpers.
 //
-// The names, flags and help texts of the commands are in package cli. A command that needs neither SSH nor
-// plugins is also implemented there.
+// The program has the whole table of commands: those of this package, each in the file of its name, and those that
+// fleet-front runs too. It therefore also prints the list of commands, completes command lines, and starts programs
+// on PATH.
 package host
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/complete"
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 )
@@ -25,14 +30,43 @@ type Build struct {
 
 // Main runs fleet-host and returns its exit code.
 func Main(args []string, std command.IO, b Build) int {
-	app := &command.App{
-		// Messages use the name "fleet", because that is what the person typed.
-		Name: "fleet", Summary: "the commands that need SSH or plugins", Version: b.Version,
-		Flags: operator.CommonFlags(), Signals: true, Examples: cli.Examples,
-		Config:   func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(std.Getenv)) },
-		Commands: append(attach(b, cli.Commands(b.Version), ""), signStatementCommand(b), signChangeCommand(b), muxCommand(b)),
+	return App(std.Getenv, b).Main(args, std)
+}
+
+// App returns the program fleet with all of its commands.
+func App(getenv func(string) string, b Build) *command.App {
+	commands := merge(ownCommands(b), cli.Commands(b.Version, reach.OverLinks()))
+	app := cli.App(getenv, b.Version, arrange(commands))
+	app.External = func() []*command.Command { return localcmd.ExternalCommands(getenv("PATH")) }
+	itself := func() *command.App { return app }
+	completer := command.Completer{Values: complete.Values, External: localcmd.CompleteExternal}
+	app.Commands = append(app.Commands, command.ManualCommand(itself, "1"), command.CompleteCommand(itself, completer))
+	return app
+}
+
+// ownCommands returns the commands that fleet-front leaves to this program. A group without a summary adds its
+// subcommands to the group of the same name in fleet-front.
+func ownCommands(b Build) []*command.Command {
+	return append(withFunctions(b, []*command.Command{
+		loginCommand(), testCommand(), trustCommand(), installCommand(), approveCommand(), denyCommand(),
+		updateCommand(), rollbackCommand(), uninstallCommand(), proxyCommand(), signersCommand(), pluginCommand(), artifactCommand(b.Version),
+		{Name: "host", Sub: []*command.Command{hostLinkCommand(), hostAudienceCommand()}},
+		{Name: "order", Sub: []*command.Command{orderSubmitCommand()}},
+	}, ""), signStatementCommand(b), signChangeCommand(b), muxCommand(b), command.CompletionCommand(""))
+}
+
+// merge returns the commands of both tables. A group that is in both has the subcommands of "own" first.
+func merge(own, front []*command.Command) []*command.Command {
+	all := front
+	for _, cmd := range own {
+		i := slices.IndexFunc(front, func(c *command.Command) bool { return c.Name == cmd.Name })
+		if i < 0 {
+			all = append(all, cmd)
+			continue
+		}
+		front[i].Sub = slices.Concat(cmd.Sub, front[i].Sub)
 	}
-	return app.Main(args, std)
+	return all
 }
 
 // function is the implementation of a command.
@@ -60,13 +94,13 @@ var bare = map[string]func(ctx context.Context, b Build, c *command.Call) error{
 
 // attach returns the commands that package cli declares but does not implement. It sets each command's Run
 // from the "functions" or "bare" map.
-func attach(b Build, table []*command.Command, group string) []*command.Command {
+func withFunctions(b Build, table []*command.Command, group string) []*command.Command {
 	var out []*command.Command
 	for _, c := range table {
 		if c.Run != nil {
 			continue
 		}
-		c.Sub, c.Verbs = attach(b, c.Sub, group+c.Name+" "), attach(b, c.Verbs, group+c.Name+" ")
+		c.Sub, c.Verbs = withFunctions(b, c.Sub, group+c.Name+" "), withFunctions(b, c.Verbs, group+c.Name+" ")
 		if run := functions[group+c.Name]; run != nil {
 			c.Run = func(ctx context.Context, c *command.Call) error {
 				e, err := newEnv(b, c)

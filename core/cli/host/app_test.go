@@ -1,37 +1,50 @@
 package host
 
 import (
-	"maps"
-	"slices"
+	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 )
 
-// withoutFunction returns the full names of the commands that have no Run function. Package cli leaves them to
-// fleet-host.
-func withoutFunction(table []*command.Command, group string) []string {
-	var names []string
-	for _, c := range table {
-		if c.Run == nil && len(c.Sub) == 0 {
-			names = append(names, group+c.Name)
-		}
-		if c.Run == nil {
-			names = append(names, withoutFunction(append(c.Sub, c.Verbs...), group+c.Name+" ")...)
+func noVariables(string) string { return "" }
+
+func TestEveryCommandIsInASection(t *testing.T) {
+	for _, c := range App(noVariables, Build{}).Commands {
+		if c.Group == "" && !c.Hidden {
+			t.Errorf("add %q to a section in sections.go", c.Name)
 		}
 	}
-	return names
 }
 
-func TestEveryCommandOfTheTableHasOneFunction(t *testing.T) {
-	want := withoutFunction(cli.Commands("1"), "")
-	slices.Sort(want)
-	got := slices.AppendSeq(slices.Collect(maps.Keys(functions)), maps.Keys(bare))
-	slices.Sort(got)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("commands without a function in package cli (-), functions here (+):\n%s", diff)
+func help(t *testing.T, words ...string) string {
+	t.Helper()
+	var out strings.Builder
+	if exit := Main(append([]string{"fleet", "help"}, words...), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, Build{}); exit != 0 {
+		t.Fatalf("exit %d: %s", exit, &out)
+	}
+	return out.String()
+}
+
+func TestHelpFitsOnOneScreen(t *testing.T) {
+	short, all := help(t), help(t, "all")
+	if n := strings.Count(short, "\n"); n > 23 {
+		t.Errorf("fleet help has %d lines:\n%s", n, short)
+	}
+	if !strings.Contains(short, "fleet help all") {
+		t.Errorf("fleet help does not name fleet help all:\n%s", short)
+	}
+	for _, c := range App(noVariables, Build{}).Commands {
+		entry := "\n  " + c.Name + " "
+		if strings.Contains(short, entry) != c.Basic || strings.Contains(all, entry) == c.Hidden {
+			t.Errorf("%s is in the wrong list", c.Name)
+		}
+	}
+}
+
+func TestHelpShowsExamplesBeforeFlags(t *testing.T) {
+	before, _, found := strings.Cut(help(t, "exec"), "\nFlags:\n")
+	if !found || !strings.Contains(before, "\nExamples:\n") {
+		t.Errorf("the page starts with:\n%s", before)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -92,7 +92,7 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 	if err == nil {
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := replacer{p, client, cli.KnownLinks(p), asker(c, func() {})}
+		old := replacer{p, client, ask.KnownLinks(p), asker(c, func() {})}
 		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)
 	}
 	return c.Show(did, err, func() error {

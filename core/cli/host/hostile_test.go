@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +24,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
@@ -230,8 +232,14 @@ func fullNames(table []*command.Command, group string) (names []string) {
 	return names
 }
 
+// internalCommands print only for other programs.
+var internalCommands = []string{"mux serve", "sign-statement", "sign-change", "__manual", "__complete"}
+
 func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
-	for _, name := range fullNames(cli.Commands("1"), "") {
+	for _, name := range fullNames(App(noVariables, Build{}).Commands, "") {
+		if slices.Contains(internalCommands, name) {
+			continue
+		}
 		line, known := hostileLines[name]
 		if !known {
 			t.Errorf("add a command line for %q to hostileLines", name)
@@ -311,13 +319,10 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	onAgent := cli.DataPath(cli.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, fanout.Machine) (cli.Target, error) {
+	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
-	}})
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: append(onAgent, cli.Commands("1")...)}
-	if functions[name] != nil {
-		app.Commands = attach(Build{Version: "1"}, cli.Commands("1"), "")
-	}
+	}}
+	app := cli.App(getenv, "1", merge(ownCommands(Build{Version: "1"}), cli.Commands("1", via)))
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
 		t.Errorf("%q is still running after 30 seconds", words)

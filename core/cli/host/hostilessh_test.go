@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	fleetssh "fleet.example/fleet/core/ssh"
@@ -112,7 +111,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := attach(Build{Version: "1"}, cli.Commands("1"), "")
+	table := ownCommands(Build{Version: "1"})
 	local := func(c *command.Command, name string) {
 		c.Run = func(ctx context.Context, call *command.Call) error {
 			e, err := newEnv(Build{Version: "1"}, call)

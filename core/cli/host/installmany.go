@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
@@ -38,7 +38,7 @@ func installMany(ctx context.Context, e *env, p *operator.Plane, client *planecl
 		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, fanout.Machine{Name: one.Host})
 	}
-	r := hostsRun{replacer{plane: p, client: client, links: cli.KnownLinks(p)}, e, map[string][]operator.Link{}}
+	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}}
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
@@ -75,7 +75,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := differences(*m, o)
 	if name != nil {
-		if _, err := cli.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
+		if _, err := ask.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
 			return nil, err
 		}
 		m.Name = o.Name
@@ -119,7 +119,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 
 // noteNamesakes warns if other machines already have this name.
 func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
-	for _, other := range cli.Namesakes(ctx, r.client, r.links, "", name) {
+	for _, other := range ask.Namesakes(ctx, r.client, r.links, "", name) {
 		at.Notef("%s", other.String())
 	}
 }

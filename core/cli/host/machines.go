@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -22,11 +21,11 @@ func runUpdate(ctx context.Context, e *env, c *command.Call) error {
 	if c.IsSet("timeout") && !c.Bool("wait") {
 		return fault.Usagef("--timeout needs --wait")
 	}
-	return onMachines(ctx, e, c, cli.UpdateSpec, "updated", (*install.Env).Update)
+	return onMachines(ctx, e, c, UpdateSpec, "updated", (*install.Env).Update)
 }
 
 func runRollback(ctx context.Context, e *env, c *command.Call) error {
-	return onMachines(ctx, e, c, cli.RollbackSpec, "rolled back", (*install.Env).Rollback)
+	return onMachines(ctx, e, c, RollbackSpec, "rolled back", (*install.Env).Rollback)
 }
 
 // deferredEvery is how often fleet retries an update that is deferred because sessions are running.

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/ordercmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -34,7 +35,7 @@ func runOrderSubmit(ctx context.Context, e *env, c *command.Call) error {
 }
 
 func submitOrders(ctx context.Context, e *env, c *command.Call) error {
-	spec := cli.OrderSpec
+	spec := OrderSpec
 	if c.Bool("wait") {
 		spec.FailureExit = fault.ExecFailure
 	}
@@ -42,7 +43,7 @@ func submitOrders(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	o, err := cli.OrderOf(c, time.Now())
+	o, err := OrderOf(c, time.Now())
 	if err != nil {
 		return err
 	}
@@ -51,7 +52,7 @@ func submitOrders(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	defer client.Close()
-	s := &submitter{env: e, plane: p, client: client, order: o, slots: make(chan struct{}, submitAtOnce), identity: cli.Identities(),
+	s := &submitter{env: e, plane: p, client: client, order: o, slots: make(chan struct{}, submitAtOnce), identity: reach.Identities(),
 		key: orderKey{env: e, plane: p, file: c.String("sign-key")}}
 	defer s.key.close()
 	machines, err := sel.Machines(ctx, c, s.find)
@@ -92,7 +93,7 @@ func (s *submitter) find(ctx context.Context, _ *command.Call, word string) (fan
 	if found {
 		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, nil
 	}
-	m, err := cli.MachineForOrders(ctx, s.plane, s.client, word)
+	m, err := ordercmd.MachineForOrders(ctx, s.plane, s.client, word)
 	if err != nil {
 		return m, err
 	}
@@ -137,8 +138,8 @@ func (s *submitter) one(ctx context.Context, at *fanout.One, many bool) (fanout.
 			}
 			done.Printed = true
 		}
-		if o, err = cli.AwaitOrder(ctx, s.client, o, 0, s.count); err == nil {
-			done.Exit, err = cli.OrderExit(o)
+		if o, err = ordercmd.AwaitOrder(ctx, s.client, o, 0, s.count); err == nil {
+			done.Exit, err = ordercmd.OrderExit(o)
 		}
 	}
 	o.Schema, o.Argv = wire.SchemaOrder, s.order.Argv

@@ -18,6 +18,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -299,7 +300,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "a token needs --scope read") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: cli.Commands("1")}
+	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: cli.Commands("1", reach.OverLinks())}
 	var out bytes.Buffer
 	if exit := app.Main([]string{"fleet", "order", "wait", "laptop/x"}, command.IO{Stdout: &out, Stderr: &out, Getenv: w.getenv}); exit != 7 {
 		t.Errorf("exit %d: %s", exit, &out)

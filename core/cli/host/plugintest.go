@@ -106,7 +106,7 @@ func jumpHosts() (plugin.Hops, error) {
 	return h, nil
 }
 
-// relay returns an SSH ProxyCommand that connects to the host and port through this program.
+// relay returns an SSH proxyCommand that connects to the host and port through this program.
 func relay(host string, port int) string {
 	self, err := os.Executable()
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -15,7 +14,7 @@ import (
 )
 
 func runProxyShow(ctx context.Context, e *env, c *command.Call) error {
-	return onAgentd(ctx, e, c, cli.ProxySpec, nil, []string{"proxy", "show", "--json"}, proxyOutcome, nil)
+	return onAgentd(ctx, e, c, ProxySpec, nil, []string{"proxy", "show", "--json"}, proxyOutcome, nil)
 }
 
 func runProxySet(ctx context.Context, e *env, c *command.Call) error {
@@ -27,7 +26,7 @@ func runProxySet(ctx context.Context, e *env, c *command.Call) error {
 	if c.Bool("force") {
 		args = append(args, "--force")
 	}
-	return onAgentd(ctx, e, c, cli.ProxySpec, in, append(args, "--json"), proxyOutcome, nil)
+	return onAgentd(ctx, e, c, ProxySpec, in, append(args, "--json"), proxyOutcome, nil)
 }
 
 func proxyOutcome(out []byte) (fanout.Outcome, error) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
@@ -44,7 +44,7 @@ type replacer struct {
 // of an existing machine, settle deletes the old record with the person's consent. Other clashes only produce a
 // note.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
-	for _, old := range cli.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
+	for _, old := range ask.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := precedes(old, m, o)
 		if replace && r.ask != nil {
 			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane, so that the new one replaces it"); err != nil {
@@ -71,7 +71,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 
 // precedes reports whether m appears to be a reinstall that replaces the machine "old". o.Host is "" for a
 // machine that was approved by its code.
-func precedes(old cli.Namesake, m wire.Machine, o install.Options) bool {
+func precedes(old ask.Namesake, m wire.Machine, o install.Options) bool {
 	if old.Owner != m.Owner {
 		return false
 	}

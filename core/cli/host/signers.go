@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -64,15 +63,15 @@ func missingSigners(err error) int {
 }
 
 func runSignersList(ctx context.Context, e *env, c *command.Call) error {
-	return onAgentd(ctx, e, c, cli.SignersSpec, nil, []string{"signers", "ls", "--json"}, func(out []byte) (fanout.Outcome, error) {
+	return onAgentd(ctx, e, c, SignersSpec, nil, []string{"signers", "ls", "--json"}, func(out []byte) (fanout.Outcome, error) {
 		var list wire.Signers
 		if err := json.Unmarshal(out, &list); err != nil || list.Schema != wire.SchemaSigners {
 			return fanout.Outcome{}, fmt.Errorf("the machine did not send its signers")
 		}
 		what := fanout.Outcome{Document: list}
-		what.Show = func(c *command.Call) error { return cli.PrintSigners(c, []fanout.Done{{Outcome: what}}, false) }
+		what.Show = func(c *command.Call) error { return PrintSigners(c, []fanout.Done{{Outcome: what}}, false) }
 		return what, nil
-	}, func(done []fanout.Done) error { return cli.PrintSigners(c, done, true) })
+	}, func(done []fanout.Done) error { return PrintSigners(c, done, true) })
 }
 
 func runSignersAdd(ctx context.Context, e *env, c *command.Call) error {
@@ -84,7 +83,7 @@ func runSignersAdd(ctx context.Context, e *env, c *command.Call) error {
 	if c.Bool("orders-only") {
 		args = append(args, "--orders-only")
 	}
-	return onAgentd(ctx, e, c, cli.SignersSpec, keys, args, changed("accepts the key"), nil)
+	return onAgentd(ctx, e, c, SignersSpec, keys, args, changed("accepts the key"), nil)
 }
 
 // maxSigners is the maximum size of a key file, in bytes.
@@ -136,7 +135,7 @@ func runSignersRemove(ctx context.Context, e *env, c *command.Call) error {
 			return fault.Usagef("--key: %s", err)
 		}
 	}
-	return onAgentd(ctx, e, c, cli.SignersSpec, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
+	return onAgentd(ctx, e, c, SignersSpec, nil, append([]string{"signers", "rm"}, keys...), changed("does not accept "+strings.Join(keys, ", ")+" any more"), nil)
 }
 
 // changed returns a callback for onAgentd that ignores agentd's output and reports `words` as the result.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -20,7 +19,7 @@ func runUninstall(ctx context.Context, e *env, c *command.Call) error {
 	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
 		return uninstallHost(ctx, e, c)
 	}
-	return onMachines(ctx, e, c, cli.UninstallSpec, "uninstalled", (*install.Env).Uninstall)
+	return onMachines(ctx, e, c, UninstallSpec, "uninstalled", (*install.Env).Uninstall)
 }
 
 func uninstallHost(ctx context.Context, e *env, c *command.Call) error {

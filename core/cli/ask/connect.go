@@ -1,0 +1,47 @@
+package ask
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// OnPlane calls f() with a client for the selected plane.
+func OnPlane(c *command.Call, f func(*planeclient.Client) error) error {
+	p, client, err := operator.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	Signing(c, p, client)
+	return f(client)
+}
+
+// FindAtPlane returns a function that looks up a MACHINE argument at the plane.
+func FindAtPlane(client *planeclient.Client) fanout.Find {
+	return func(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
+		m, err := fanout.AtPlane(ctx, client, word, false)
+		return fanout.Machine{ID: m.ID, Name: m.Name}, err
+	}
+}
+
+// Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
+// the machine's SSH link and its saved address for orders.
+func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+	m, err := client.Rename(ctx, id, name)
+	if err != nil {
+		return m, err
+	}
+	if err := p.UpdateLink(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
+		return m, err
+	}
+	if a, err := p.Address(id); err == nil && a.Name != "" {
+		a.Name = name
+		return m, p.KeepAddress(id, a)
+	}
+	return m, nil
+}

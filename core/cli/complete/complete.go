@@ -1,0 +1,144 @@
+package complete
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// This file provides shell completion for values that are stored at the plane or on this computer. The
+// placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
+// candidates, because an error message would disrupt the line being typed.
+
+func Values(ctx context.Context, c *command.Call, s command.Slot) (found []command.Candidate, files bool) {
+	argument := s.Flag == ""
+	switch {
+	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && (len(c.Args) > 0 || c.IsSet("selector") || c.Bool("all")):
+		return completeLabels(ctx, c, s.Word), false
+	case argument && s.Command == "cp":
+		return completeCopyPlace(ctx, c, s.Word)
+	case s.Takes("MACHINE:PATH"):
+		return completePlace(ctx, c, s.Word), false
+	case s.Takes("MACHINE", "USER@MACHINE"):
+		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
+	case s.Takes("SESSION"):
+		return completeSessions(ctx, c), false
+	case s.Takes("WORKSPACE"), s.Takes("NAME") && strings.HasPrefix(s.Command, "workspace "):
+		return completeWorkspaces(ctx, c), false
+	case slices.Contains([]string{"dir", "root", "bind"}, s.Flag): // remote directories, so local paths would be wrong
+		paths := completePaths(ctx, c, c.Arg(0), "", s.Word)
+		return slices.DeleteFunc(paths, func(p command.Candidate) bool { return !strings.HasSuffix(p.Word, "/") }), false
+	case s.Takes("HOST"):
+		for _, l := range reach.StoredLinks(c) {
+			found = append(found, command.Candidate{Word: l.Host, Description: l.Name})
+			// These commands also accept the name of a machine as HOST (see operator.FindHost).
+			if l.Name != l.Host && slices.Contains([]string{"trust", "trust rm", "test", "ssh-config", "plugin test"}, s.Command) {
+				found = append(found, command.Candidate{Word: l.Name, Description: l.Host})
+			}
+		}
+	case s.Command == "ls" && s.Flag == "output":
+		found = []command.Candidate{{Word: "wide"}}
+	case s.Takes("SHELL"):
+		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
+	}
+	return found, s.Takes("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
+}
+
+// wordsAtPlane asks the plane for the names or labels that start with prefix.
+func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Client, context.Context, string) (wire.Words, error), prefix string) ([]string, error) {
+	_, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, localcmd.LookUpWithin)
+	defer cancel()
+	w, err := ask(client, ctx, prefix)
+	if w.More { // the list is incomplete, so add a dummy word to stop the shell from inserting the list's common prefix
+		w.Words = append(w.Words, prefix+"...")
+	}
+	return w.Words, err
+}
+
+// completeMachines returns the matching machine names with suffix appended. If the plane does not answer, the
+// names come from the local links.
+func completeMachines(ctx context.Context, c *command.Call, prefix, suffix string) (found []command.Candidate) {
+	names, err := wordsAtPlane(ctx, c, (*planeclient.Client).Names, prefix)
+	if err != nil {
+		for _, l := range reach.StoredLinks(c) {
+			names = append(names, l.Name)
+		}
+	}
+	for _, name := range names {
+		if strings.HasPrefix(name, prefix) && wire.CheckName(name) == nil {
+			found = append(found, command.Candidate{Word: name + suffix})
+		}
+	}
+	return found
+}
+
+// completeLabels completes the last term of a selector: first its key, then its value.
+func completeLabels(ctx context.Context, c *command.Call, word string) (found []command.Candidate) {
+	start := strings.LastIndexByte(word, ',') + 1
+	term := word[start:]
+	labels, _ := wordsAtPlane(ctx, c, (*planeclient.Client).Labels, strings.Replace(term, "!=", "=", 1))
+	for _, label := range labels {
+		key, value, _ := strings.Cut(label, "=")
+		switch {
+		case strings.Contains(term, "!="):
+			label = key + "!=" + value
+		case !strings.Contains(term, "="):
+			label = key + "="
+		}
+		found = append(found, command.Candidate{Word: word[:start] + label})
+	}
+	return found
+}
+
+// completePlace completes MACHINE:PATH.
+func completePlace(ctx context.Context, c *command.Call, word string) []command.Candidate {
+	if machine, path, ok := strings.Cut(word, ":"); ok {
+		return completePaths(ctx, c, machine, machine+":", path)
+	}
+	return completeMachines(ctx, c, word, ":")
+}
+
+// completeCopyPlace completes an argument of fleet cp, which is MACHINE:PATH or a local path. Local paths are
+// normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
+// both the matching machines and the matching files.
+func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found []command.Candidate, files bool) {
+	if agentcmd.ParsePlace(word).Machine != "" {
+		return completePlace(ctx, c, word), false
+	}
+	if strings.Contains(word, "/") {
+		return nil, true
+	}
+	if found = completeMachines(ctx, c, word, ":"); len(found) == 0 {
+		return nil, true
+	}
+	entries, _ := os.ReadDir(".")
+	for _, e := range entries {
+		if name := e.Name(); fitsName(name, word) {
+			if st, err := os.Stat(name); err == nil && st.IsDir() {
+				name += "/"
+			}
+			found = append(found, command.Candidate{Word: name})
+		}
+	}
+	return found, false
+}
+
+// fitsName reports whether a file name starts with the typed text. Hidden files match only once the leading
+// dot is typed.
+func fitsName(name, typed string) bool {
+	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
+}

@@ -1,0 +1,94 @@
+package complete
+
+import (
+	"context"
+	"errors"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/wire"
+)
+
+// This file provides shell completion for values that only a machine knows. It uses only SSH connections that
+// are already open. Opening a new one could wait for the person to touch a security key, run a ProxyCommand
+// that opens a browser, or start an automatic update. Pressing Tab must never do that.
+
+func completeSessions(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	reach.IfConnected(ctx, c, c.Arg(0), func(a *agentclient.Client) {
+		if all, err := a.Sessions(ctx); err == nil {
+			for _, s := range all.Sessions {
+				found = append(found, command.Candidate{Word: s.ID, Description: s.State + " " + s.Argv0})
+			}
+		}
+	})
+	return found
+}
+
+func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	machine := c.Arg(0)
+	for _, arg := range c.Args {
+		if p := agentcmd.ParsePlace(arg); p.Machine != "" {
+			machine = p.Machine
+		}
+	}
+	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
+		if all, err := a.Workspaces(ctx); err == nil {
+			for _, w := range all.Workspaces {
+				found = append(found, command.Candidate{Word: w.Name})
+			}
+		}
+	})
+	return found
+}
+
+const (
+	// maxListedBytes limits the memory used for one directory listing.
+	maxListedBytes = 4 << 20
+	// maxFollowed is the largest number of matches for which symlinks are resolved. Each one costs a request.
+	maxFollowed = 2
+)
+
+// completePaths returns the remote paths that start with the typed text. It prepends "lead" to each result.
+func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
+	dir, start := path.Split(typed)
+	lead += dir
+	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
+		if name := c.String("workspace"); name != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
+			w, err := a.Workspace(ctx, name)
+			if err != nil {
+				return
+			}
+			dir = w.Path + "/" + dir
+		}
+		types, size := map[string]string{}, 0
+		err := a.List(ctx, dir, func(f wire.FileInfo) error {
+			if fitsName(string(f.Name), start) {
+				types[string(f.Name)] = f.Type
+				size += len(f.Name) + len(f.Type)
+			}
+			if size > maxListedBytes {
+				return errors.New("too many names")
+			}
+			return nil
+		})
+		if err != nil {
+			return // an incomplete list could make the shell insert the wrong name
+		}
+		for name, kind := range types {
+			if kind == wire.FileSymlink && len(types) <= maxFollowed {
+				if target, err := a.Stat(ctx, dir+name, true); err == nil {
+					kind = target.Type
+				}
+			}
+			if kind == wire.FileDirectory {
+				name += "/"
+			}
+			found = append(found, command.Candidate{Word: lead + name})
+		}
+	})
+	return found
+}

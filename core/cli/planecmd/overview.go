@@ -1,0 +1,160 @@
+package planecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+func overviewCommand() *command.Command {
+	return &command.Command{Name: "overview", Summary: "show what needs attention now",
+		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
+checked, the orders that failed within a day, and the machines that a rotation waits for.
+A silent machine is absent although its agent did not say that it stops.
+
+fleet without arguments prints the same. It waits only three seconds for the plane, and its
+exit code is 0 even without a login or a plane.`,
+		Flags: append(command.JSONFlags(false), command.Bool(nil, "greet", "").Hidden()),
+		Run: func(ctx context.Context, c *command.Call) error {
+			if c.Bool("greet") {
+				return greet(ctx, c)
+			}
+			return overview(ctx, c)
+		}}
+}
+
+// OrGreeting turns a bare "fleet" into "fleet overview --greet". It returns other command lines unchanged.
+func OrGreeting(args []string) []string {
+	if len(args) == 1 {
+		return []string{args[0], "overview", "--greet"}
+	}
+	return args
+}
+
+// greetWithin is how long a bare "fleet" command waits for the plane.
+const greetWithin = 3 * time.Second
+
+// greet prints the overview. If that fails, it explains why and suggests what to do next.
+func greet(ctx context.Context, c *command.Call) error {
+	within, cancel := context.WithTimeout(ctx, greetWithin)
+	defer cancel()
+	switch err := overview(within, c); {
+	case err == nil:
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, operator.ErrNoPlane):
+		c.Stdout.Printf(`fleet manages machines that accept no inbound connections. You are not logged in.
+
+  create a plane:  planed init --data DIR --url URL
+  log in:          fleet login URL --ca-pin PIN --invite-file FILE
+  add a machine:   fleet install HOST
+
+`)
+	default:
+		f := fault.Of(err)
+		if within.Err() != nil {
+			f = fault.New(fault.Unreachable, f.Code, "the plane has not answered within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
+		}
+		command.PrintError(c.Stdout.Raw(), "fleet", f)
+		c.Stdout.Printf("You can still use linked machines without the plane. To list them: fleet host ls\n")
+	}
+	_, err := c.Stdout.Printf("fleet help lists the commands.\n")
+	return err
+}
+
+func overview(ctx context.Context, c *command.Call) error {
+	return ask.OnPlane(c, func(p *planeclient.Client) error {
+		doc, err := p.Overview(ctx)
+		if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
+			c.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
+			doc, err = overviewOfList(ctx, p)
+		}
+		return c.Show(doc, err, func() error {
+			n := doc.Machines
+			c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", p.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+			return c.Stdout.Columns(Concerns(doc))
+		})
+	})
+}
+
+// overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
+func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
+	doc := wire.Overview{Schema: wire.SchemaOverview}
+	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		count := func(applies bool, n *int, first *[]wire.MachinePlace) {
+			if !applies {
+				return
+			}
+			if *n++; first != nil && *n <= wire.OverviewNames {
+				*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
+			}
+		}
+		n := &doc.Machines
+		n.All++
+		count(m.Accepting, &n.Accepting, nil)
+		count(m.Presence == wire.Present, &n.Present, nil)
+		count(m.Presence == wire.Absent, &n.Absent, nil)
+		count(m.Presence == wire.Never, &n.Never, &doc.Never)
+		count(m.Lifecycle.State == wire.LifecycleStopped, &n.Stopped, nil)
+		count(m.Lifecycle.State == wire.LifecycleUnknown, &n.Silent, &doc.Silent)
+		count(m.Readiness.State == wire.Blocked, &n.Blocked, &doc.Blocked)
+		count(m.CloneSuspected, &n.Clones, &doc.Clones)
+		return nil
+	})
+	doc.GateRefused = head.GateRefused
+	return doc, err
+}
+
+// Concerns returns at most eight table rows. Each names a problem and a command for investigating it.
+func Concerns(doc wire.Overview) (rows [][]string) {
+	add := func(applies bool, problem, next string) {
+		if applies {
+			rows = append(rows, []string{"  " + problem, next})
+		}
+	}
+	machines := func(n int, state string, first []wire.MachinePlace, next string) {
+		var names []string
+		for _, m := range first[:min(len(first), wire.OverviewNames)] {
+			names = append(names, view.MachineName(m.Name, m.ID))
+		}
+		if n > len(names) {
+			names = append(names, "…")
+		}
+		add(n > 0, view.Fit(fmt.Sprintf("%d %s: %s", n, state, strings.Join(names, ", ")), 46), next)
+	}
+	add(doc.CannotWrite, "the plane cannot write to its disk", "planed status --data DIR")
+	machines(doc.Machines.Silent, "silent", doc.Silent, "fleet ls --lifecycle unknown")
+	machines(doc.Machines.Blocked, "blocked", doc.Blocked, "fleet ls --readiness blocked")
+	if len(doc.Clones) > 0 {
+		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
+	}
+	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
+	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls")
+	for _, r := range []struct{ kind, verb string }{{wire.MaterialGate, "gate"}, {wire.MaterialURL, "url"}, {wire.MaterialTrust, "ca"}} {
+		if n := doc.Stragglers[r.kind]; n > 0 {
+			add(true, "a rotation waits for "+view.Count(n, "machine", "machines"), "fleet rotate "+r.verb+" --status")
+			break
+		}
+	}
+	if g := doc.GateRefused; g != nil {
+		add(true, view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
+	}
+	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
+	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {
+		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}
+	}
+	if len(rows) == 0 {
+		return [][]string{{"Nothing needs attention."}}
+	}
+	return rows
+}

@@ -1,0 +1,53 @@
+package reach
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+)
+
+func TestParseEnv(t *testing.T) {
+	env := map[string]string{"A": "before", "Z": "z"}
+	if err := parseEnv(strings.NewReader("# a comment\n\nA=1\r\n B =a=b \nC="), "f", env); err != nil {
+		t.Fatal(err)
+	}
+	if want := map[string]string{"A": "1", "B": "a=b ", "C": "", "Z": "z"}; !maps.Equal(env, want) {
+		t.Errorf("%q", env)
+	}
+	for _, text := range []string{"A=1\nsecret", "A=1\n=secret", "A=1\ndeclare -x B=1", "A=1\n$env:B=1"} {
+		err := parseEnv(strings.NewReader(text), "f", env)
+		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).Exit != fault.Usage {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+// FuzzEnv checks that parseEnv returns the same variables if they are written to a file and read
+// again. Its errors must not contain the text of a line, because the values can be secret.
+func FuzzEnv(f *testing.F) {
+	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1"} {
+		f.Add(s)
+	}
+	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8)$`)
+	f.Fuzz(func(t *testing.T, text string) {
+		env := map[string]string{}
+		if err := parseEnv(strings.NewReader(text), "file", env); err != nil {
+			if !refusal.MatchString(err.Error()) {
+				t.Fatal(err)
+			}
+			return
+		}
+		var b strings.Builder
+		for k, v := range env {
+			fmt.Fprintf(&b, "\n %s=%s\r\n", k, v)
+		}
+		again := map[string]string{}
+		if err := parseEnv(strings.NewReader(b.String()), "file", again); err != nil || !maps.Equal(env, again) {
+			t.Fatalf("%q became %q: %v", env, again, err)
+		}
+	})
+}

@@ -1,0 +1,288 @@
+package reach
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
+)
+
+// OverLinks returns a Reach that connects to machines using the links stored on this computer.
+func OverLinks() Reach {
+	s := &server{resolver: operator.SSHResolver}
+	return Reach{Find: fanout.Linked, Open: s.link}
+}
+
+// Identities returns a function that asks a linked machine's agent for its identity. The function first
+// verifies the machine against its SSH account, host key and machine record (R5).
+func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
+	via := OverLinks()
+	return func(ctx context.Context, c *command.Call, m fanout.Machine) (id *wire.Identity, err error) {
+		err = WithAgentOf(ctx, fanout.Alone(c, m), via, func(_ *fanout.One, _ Target, a *agentclient.Client) error {
+			id, err = a.Identity(ctx)
+			return err
+		})
+		return id, err
+	}
+}
+
+// server is a reference-counted handle to fleet-host, shared by all of a command's targets.
+type server struct {
+	resolver func(getenv func(string) string) sshconfig.Resolver
+	own      Behalf // set only when fleet-host itself runs the command for a client
+
+	mu    sync.Mutex
+	host  *mux.Server
+	users int
+}
+
+// Connector is the part of fleet-host that opens streams to agents.
+type Connector interface {
+	Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error)
+}
+
+// take acquires a reference to fleet-host, and connects to it on first use.
+func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.own != nil {
+		return s.own, nil
+	}
+	if s.host == nil {
+		o, err := mux.OptionsOf(c)
+		if err != nil {
+			return nil, err
+		}
+		if s.host, err = mux.Open(ctx, o); err != nil {
+			s.host = nil
+			return nil, err
+		}
+	}
+	s.users++
+	return s.host, nil
+}
+
+// leave releases a reference acquired by take. Releasing the last one closes the connection to fleet-host.
+func (s *server) leave() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.own != nil {
+		return nil
+	}
+	if s.users--; s.users > 0 {
+		return nil
+	}
+	host := s.host
+	s.host = nil
+	return host.Close()
+}
+
+// link returns a Target that reaches m through the SSH destination stored for it.
+func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error) {
+	if m.Link == nil {
+		return nil, fanout.NoDestination(c, m)
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, err
+	}
+	l := m.Link
+	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+	if err != nil {
+		return nil, err
+	}
+	if s.own != nil {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.own.Connected(d.Host) {
+			return nil, errors.New("there is no connection to " + l.Host)
+		}
+	}
+	route, err := s.resolver(c.Getenv).Chain(ctx, l.Host, flags)
+	if err != nil {
+		return nil, err
+	}
+	sayConfigured(c, route)
+	key, err := mux.KeyOf(route)
+	if err != nil {
+		return nil, err
+	}
+	host, err := s.take(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv),
+		hello: mux.Hello{Key: key, Host: l.Host, Plane: p.URL(), Machine: l.Machine, DataDir: l.DataDir, Runtime: l.Runtime,
+			Updates: operator.GlobalsOf(c).Updates, Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
+}
+
+// sayConfigured explains the SSH configuration if -v is set: where it comes from, and which settings fleet
+// ignores.
+func sayConfigured(c *command.Call, route *sshconfig.Chain) {
+	if !operator.GlobalsOf(c).Verbose {
+		return
+	}
+	for _, hop := range route.Hops() {
+		for _, line := range hop.Explain() {
+			c.Notef("%s", line)
+		}
+	}
+}
+
+// linked is a Target that connects to a machine over its SSH link.
+type linked struct {
+	server   *server
+	host     Connector
+	m        fanout.Machine
+	hello    mux.Hello
+	route    *sshconfig.Chain
+	resolver sshconfig.Resolver
+	stderr   *command.Text
+
+	mu    sync.Mutex
+	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
+	// dialed is true after the first Dial. Later calls ask fleet-host for a new stream, because a stream that it
+	// opened in advance may be dead.
+	dialed bool
+	warned bool
+}
+
+func (t *linked) ID() string   { return t.m.ID }
+func (t *linked) Name() string { return t.m.Name }
+
+func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+	return t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+}
+
+func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
+	t.mu.Lock()
+	conn, fresh := t.ahead, t.dialed
+	t.ahead, t.dialed = nil, true
+	t.mu.Unlock()
+	if conn != nil {
+		return conn, nil
+	}
+	conn, _, err := t.stream(ctx, fresh)
+	return conn, err
+}
+
+func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
+	h := t.hello
+	h.Op, h.Fresh = mux.OpStream, fresh
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return nil, secret.Text{}, err
+	}
+	t.warn(a.Warning)
+	return conn, secret.Of(a.Token), nil
+}
+
+// Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
+func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if !renew {
+		conn, tok, err := t.stream(ctx, false)
+		if err != nil {
+			return secret.Text{}, err
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.ahead != nil {
+			t.ahead.Close()
+		}
+		t.ahead = conn
+		return tok, nil
+	}
+	h := t.hello
+	h.Op, h.Renew = mux.OpToken, true
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	t.warn(a.Warning)
+	if conn != nil {
+		conn.Close() // the caller needs only the token
+	}
+	return secret.Of(a.Token), nil
+}
+
+// DelegateCopy delegates one copy attempt to fleet-host, which owns the connection to the machine.
+func (t *linked) DelegateCopy(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error) {
+	h := t.hello
+	h.Op = mux.OpCopy
+	conn, a, err := t.do(ctx, h)
+	if declined(err) {
+		return o, false, nil
+	}
+	if err != nil {
+		return o, true, err
+	}
+	t.warn(a.Warning)
+	at, ok := conn.(*net.UnixConn)
+	if !ok {
+		conn.Close()
+		return o, false, nil
+	}
+	o, err = mux.HandOver(ctx, at, c)
+	return o, !declined(err), err
+}
+
+func declined(err error) bool {
+	var f *fault.Error
+	return errors.As(err, &f) && f.Code == mux.CodeDeclined
+}
+
+func (t *linked) warn(text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if text != "" && !t.warned {
+		t.warned = true
+		t.stderr.Printf("fleet: %s\n", text)
+	}
+}
+
+func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
+	h := t.hello
+	h.Op, h.Verb = mux.OpControl, verb
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	return a.Status, conn.Close()
+}
+
+func (t *linked) Close() error {
+	t.mu.Lock()
+	if t.ahead != nil {
+		t.ahead.Close()
+		t.ahead = nil
+	}
+	t.mu.Unlock()
+	return t.server.leave()
+}
+
+// SshOptions returns the session options from a machine's SSH configuration.
+func SshOptions(t Target) sshconfig.Session {
+	if l, ok := t.(*linked); ok {
+		return l.resolver.Session(l.route.Target)
+	}
+	return sshconfig.Session{Env: map[string]string{}}
+}
+
+// ForClient returns the Reach for a command that fleet-host runs for a client process. It uses only the connections
+// that fleet-host has open. p is the client's SSH environment.
+func ForClient(b Behalf, p sshconfig.Person) Reach {
+	s := &server{own: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
+		r := operator.SSHResolver(getenv)
+		r.Person = &p
+		return r
+	}}
+	return Reach{Find: fanout.Linked, Open: s.link, Behalf: b}
+}

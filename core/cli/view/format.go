@@ -1,0 +1,66 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
+)
+
+// Clean makes untrusted text safe to print.
+func Clean(s string) string { return printable.Line(s) }
+
+// Fit escapes control characters in s and shortens the result to n characters.
+func Fit(s string, n int) string { return command.Fit(s, n) }
+
+func Age(s *float64) string {
+	if s == nil {
+		return "-"
+	}
+	return printable.Age(time.Duration(*s * float64(time.Second)))
+}
+
+// ShadeOf returns the color for a state.
+func ShadeOf(word string) Shade {
+	switch word {
+	case wire.Present, wire.LifecycleRunning, wire.Ready:
+		return Good
+	case wire.Absent:
+		return Bad
+	case wire.Blocked, wire.LifecycleStopped, wire.LifecycleUnknown:
+		return Warning
+	}
+	return Plain
+}
+
+// MachineName returns the name of a machine, or its ID if it has no name.
+func MachineName(name, id string) string {
+	if name == "" {
+		return Clean(id)
+	}
+	return Clean(name)
+}
+
+// Pairs formats a map as a sorted, comma-separated list of k=v pairs.
+func Pairs(m map[string]string) string {
+	out := make([]string, 0, len(m))
+	for k, v := range m {
+		out = append(out, k+"="+v)
+	}
+	slices.Sort(out)
+	return strings.Join(out, ",")
+}
+
+func Count(n int, one, more string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, more)
+}
+
+// WatchInterval is the refresh interval for --watch.
+const WatchInterval = 2 * time.Second

@@ -1,0 +1,155 @@
+package view
+
+import (
+	"io"
+	"math"
+	"strings"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/command"
+)
+
+// Screen describes where a table is printed: the stream, its width, and whether it supports color.
+type Screen struct {
+	W     io.Writer
+	Width int
+	Color bool
+}
+
+// tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
+const tableWidth = 80
+
+// anyWidth is the width limit when the output is not a terminal. Cells are then never truncated, so that grep
+// finds every word.
+const anyWidth = math.MaxInt
+
+func ScreenOf(c *command.Call) Screen {
+	out := c.Stdout.Raw() // grid.add escapes control characters in the cells
+	width := command.TerminalWidth(out)
+	if width == 0 {
+		return Screen{W: out, Width: anyWidth}
+	}
+	return Screen{W: out, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
+}
+
+// Shade is the color of a word on a terminal.
+type Shade int
+
+const (
+	Plain Shade = iota
+	Good
+	Warning
+	Bad
+)
+
+var colours = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
+
+// Cell is one field of a grid.
+type Cell struct {
+	Text  string
+	Shade Shade
+}
+
+func (s Screen) paint(text string, sh Shade) string {
+	if !s.Color || sh == Plain {
+		return text
+	}
+	return colours[sh] + text + "\x1b[0m"
+}
+
+// Grid is a table. "flex" lists the columns that may be truncated. If the table is wider than the screen, the
+// widest of these columns is truncated first.
+type Grid struct {
+	Head []string
+	Flex []int
+	Rows [][]Cell
+	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
+	// the header is omitted.
+	above []int
+}
+
+// follow makes t continue an already printed table, with the same column widths and no header. It does nothing
+// if `previous` is nil or has fewer columns than t.
+func (t *Grid) follow(previous *Grid) {
+	if previous != nil && len(previous.Head) >= len(t.Head) {
+		t.Head, t.above = previous.Head, previous.widths(anyWidth)
+	}
+}
+
+// Add adds a row, and makes the text of its cells safe to print.
+func (t *Grid) Add(cells ...Cell) {
+	for i := range cells {
+		cells[i].Text = Clean(cells[i].Text)
+	}
+	t.Rows = append(t.Rows, cells)
+}
+
+// Words converts strings to uncolored cells.
+func Words(texts ...string) []Cell {
+	out := make([]Cell, len(texts))
+	for i, s := range texts {
+		out[i].Text = s
+	}
+	return out
+}
+
+const gap = 2
+
+func (t *Grid) widths(limit int) []int {
+	widths := make([]int, len(t.Head))
+	total := gap * (len(t.Head) - 1)
+	copy(widths, t.above)
+	for i, h := range t.Head {
+		widths[i] = max(widths[i], len(h))
+		for _, r := range t.Rows {
+			if i < len(r) {
+				widths[i] = max(widths[i], utf8.RuneCountInString(r[i].Text))
+			}
+		}
+		total += widths[i]
+	}
+	for total > limit {
+		widest := -1
+		for _, i := range t.Flex {
+			if widths[i] > len(t.Head[i]) && (widest < 0 || widths[i] > widths[widest]) {
+				widest = i
+			}
+		}
+		if widest < 0 {
+			break
+		}
+		widths[widest]--
+		total--
+	}
+	return widths
+}
+
+func (t *Grid) Write(s Screen) error {
+	widths := t.widths(s.Width)
+	var b strings.Builder
+	line := func(cells []Cell) {
+		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
+		want := 0
+		for i, c := range cells {
+			text := Fit(c.Text, widths[i])
+			if text != "" {
+				if i > 0 {
+					want = max(want, at+gap)
+				}
+				b.WriteString(strings.Repeat(" ", want-at))
+				b.WriteString(s.paint(text, c.Shade))
+				at = want + utf8.RuneCountInString(text)
+			}
+			want += min(widths[i], command.MaxColumn) + gap
+		}
+		b.WriteByte('\n')
+	}
+	if t.above == nil {
+		line(Words(t.Head...))
+	}
+	for _, r := range t.Rows {
+		line(r)
+	}
+	_, err := io.WriteString(s.W, b.String())
+	return err
+}

@@ -1,0 +1,60 @@
+package view
+
+import (
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+)
+
+// LifecycleWords returns the state of an agent, and the reason if the agent is stopped.
+func LifecycleWords(l wire.MachineLifecycle) string {
+	if l.State == wire.LifecycleStopped && l.Reason != nil {
+		return l.State + " (" + *l.Reason + ")"
+	}
+	return l.State
+}
+
+// ReadinessWords summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
+func ReadinessWords(r wire.MachineReadiness) string {
+	if r.State == wire.Blocked && len(r.Blockers) > 0 {
+		return blockerWord(r.Blockers)
+	}
+	return r.State
+}
+
+// blockerWord returns the first blocker's code, followed by "+N" if there are N more. It skips warnings.
+func blockerWord(b []wire.Blocker) string {
+	n, first := 0, ""
+	for _, x := range b {
+		if x.Severity == wire.SeverityWarn {
+			continue
+		}
+		if n++; first == "" {
+			first = x.Code
+		}
+	}
+	if n > 1 {
+		return fmt.Sprintf("%s +%d", first, n-1)
+	}
+	return first
+}
+
+func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
+	for _, x := range all {
+		severity := x.Severity
+		if severity == "" {
+			severity = wire.SeverityBlock
+		}
+		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
+		if remedy := RemedyOf(x, name); remedy != "" {
+			w.Printf("    %s\n", remedy)
+		}
+	}
+}
+
+// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
+func RemedyOf(b wire.Blocker, name string) string {
+	return fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), command.Quote(name))
+}
