@@ -1,0 +1,56 @@
+package reach
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+)
+
+// Variables holds the flags that set the environment of a process on a machine.
+type Variables struct {
+	Pairs []string // --env, as K=V
+	Files []string // --env-file; "-" is standard input
+}
+
+// Flags returns --env and --env-file.
+func (v *Variables) Flags() command.Flags {
+	return command.Flags{
+		command.Strings(&v.Pairs, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
+		v.FileFlag(""),
+	}
+}
+
+// FileFlag returns --env-file alone. moreUsage is appended to its description.
+func (v *Variables) FileFlag(moreUsage string) command.Flag {
+	return command.Strings(&v.Files, "env-file", EnvFileUsage+moreUsage).KeepSpace()
+}
+
+// ReadsStdin reports whether Read reads standard input.
+func (v *Variables) ReadsStdin() bool { return slices.Contains(v.Files, "-") }
+
+// Read returns the variables. A later file overrides an earlier one, and --env overrides all files. stdinTaken says
+// that the command reads standard input for -i.
+func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, error) {
+	if stdinTaken && v.ReadsStdin() {
+		return nil, fault.Usagef("--env-file - and -i cannot both read standard input")
+	}
+	env := map[string]string{}
+	for _, name := range v.Files {
+		if name == "" {
+			continue
+		}
+		if err := readEnv(c, name, env); err != nil {
+			return nil, err
+		}
+	}
+	for _, pair := range v.Pairs {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok || name == "" {
+			return nil, fault.Usagef("--env must be K=V")
+		}
+		env[name] = value
+	}
+	return env, nil
+}
