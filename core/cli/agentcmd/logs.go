@@ -144,7 +144,7 @@ func awaitLog(ctx context.Context, o *fanout.One, p *planeclient.Client, m wire.
 	if asked == nil {
 		return log, lost
 	}
-	err = ask.AwaitAnswer(ctx, o, m, func(wire.Machine) bool { return arrived }, func(ctx context.Context) (wire.Machine, error) {
+	err = ask.AwaitAnswer(ctx, o, m, o.Span("timeout"), func(wire.Machine) bool { return arrived }, func(ctx context.Context) (wire.Machine, error) {
 		m, err := p.Machine(ctx, o.ID)
 		open := m.Requests.Logs
 		if err != nil || open != nil && open.Equal(asked.Time) {

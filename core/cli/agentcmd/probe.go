@@ -77,7 +77,7 @@ func probeThroughPlane(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 		if m, err = p.Ask(ctx, o.ID, wire.RequestProbe); err != nil {
 			return err
 		}
-		return ask.AwaitAnswer(ctx, o, m, func(m wire.Machine) bool { return m.Requests.Probe == nil }, func(ctx context.Context) (wire.Machine, error) {
+		return ask.AwaitAnswer(ctx, o, m, o.Span("timeout"), func(m wire.Machine) bool { return m.Requests.Probe == nil }, func(ctx context.Context) (wire.Machine, error) {
 			m, err = p.Machine(ctx, o.ID)
 			return m, err
 		})

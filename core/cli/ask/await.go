@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -13,7 +14,7 @@ import (
 )
 
 // Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
-// If limit is 0, it waits forever.
+// If limit is 0, it waits forever. "want" names the state in the error for a timeout.
 func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, want string, limit time.Duration, fetch func(context.Context) (wire.Machine, error)) (wire.Machine, error) {
 	within := ctx
 	if limit > 0 {
@@ -21,13 +22,11 @@ func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, wa
 		within, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	for look := FirstLook; !test(m); look = min(look*3/2, SlowLook) {
+	pauses := backoff.Pauses{First: FirstLook, Limit: SlowLook}
+	for !test(m) {
 		var next wire.Machine
-		var err error
-		select {
-		case <-within.Done():
-			err = within.Err()
-		case <-time.After(look):
+		err := pauses.Wait(within)
+		if err == nil {
 			next, err = fetch(within)
 		}
 		switch {
@@ -67,7 +66,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 	return f
 }
 
-// The polling interval starts at firstLook and grows to slowLook. Polling faster would not help, because a
+// The polling interval starts at FirstLook and grows to SlowLook. Polling faster would not help, because a
 // machine's state changes only when it checks in.
 const (
 	FirstLook = 200 * time.Millisecond

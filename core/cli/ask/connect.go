@@ -10,14 +10,30 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// OnPlane calls f() with a client for the selected plane.
+// Connect returns a client for the selected plane. The client signs changes of rights with the person's login key. The
+// caller closes it.
+func Connect(c *command.Call) (*planeclient.Client, error) {
+	_, client, err := ConnectPlane(c)
+	return client, err
+}
+
+// ConnectPlane is like Connect, but also returns what this computer stores about the plane.
+func ConnectPlane(c *command.Call) (*operator.Plane, *planeclient.Client, error) {
+	plane, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	signWithLoginKey(c, plane, client)
+	return plane, client, nil
+}
+
+// OnPlane calls f() with a client from Connect.
 func OnPlane(c *command.Call, f func(*planeclient.Client) error) error {
-	p, client, err := operator.Connect(c)
+	client, err := Connect(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	Signing(c, p, client)
 	return f(client)
 }
 

@@ -25,11 +25,11 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []operator
 	if name == "" {
 		return nil
 	}
-	same, err := client.Machines(ctx, wire.MachineFilter{Match: name})
+	matches, err := client.Machines(ctx, wire.MachineFilter{Match: name})
 	if err != nil {
 		return nil
 	}
-	for _, m := range same.Machines {
+	for _, m := range matches.Machines {
 		if m.Name != name || m.ID == id {
 			continue
 		}

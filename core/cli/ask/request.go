@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// AnswerWait is the default timeout for a machine to answer a request (R16).
+// AnswerWait is the default timeout for a machine to answer a request.
 const AnswerWait = 5 * time.Minute
 
 // RequireAnswers returns an error if the machine's agent does not support this kind of request. It returns the
@@ -39,12 +39,12 @@ func WhenAnswered(m wire.Machine) string {
 	return "the machine will answer after its next check"
 }
 
-// AwaitAnswer waits until the machine answers a pending request or --timeout expires.
-func AwaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, answered func(wire.Machine) bool, fetch func(context.Context) (wire.Machine, error)) error {
+// AwaitAnswer waits until the machine answers a pending request or the limit expires. A limit of 0 means no
+// limit.
+func AwaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, limit time.Duration, answered func(wire.Machine) bool, fetch func(context.Context) (wire.Machine, error)) error {
 	if m.Lifecycle.State != wire.LifecycleRunning {
 		o.Notef("waiting: %s", WhenAnswered(m))
 	}
-	limit := o.Span("timeout")
 	m, err := Until(ctx, m, answered, "done", limit, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
 		return fault.New(f.Exit, f.Code, "%[2]s has not answered within %[1]v: %[3]s", limit, o.Label(), WhenAnswered(m))

@@ -20,9 +20,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// Signing configures the client to sign permission changes with the SSH key that the person logged in with.
+// signWithLoginKey configures the client to sign permission changes with the SSH key that the person logged in with.
 // fleet-host creates the signatures.
-func Signing(c *command.Call, p *operator.Plane, client *planeclient.Client) {
+func signWithLoginKey(c *command.Call, p *operator.Plane, client *planeclient.Client) {
 	if operator.GlobalsOf(c).TokenFile != "" {
 		return // an automation token may belong to somebody else, so do not sign with the login key
 	}
@@ -53,7 +53,9 @@ func RunHost(ctx context.Context, in io.Reader, errOut io.Writer, args ...string
 	}
 	var b bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, &b, errOut
+	cmd.Stdin = in
+	cmd.Stdout = &b
+	cmd.Stderr = errOut
 	cmd.WaitDelay = 5 * time.Second
 	if err := cmd.Run(); err != nil {
 		var x *exec.ExitError
@@ -74,4 +76,5 @@ func signError(exit int, printed []byte) error {
 	return &fault.Error{Code: doc.Error.Code, Exit: doc.Error.Exit, Msg: doc.Error.Message, Hint: doc.Error.Hint}
 }
 
+// KeyUsage is the help text of a flag that names a key to sign with.
 const KeyUsage = "private key `FILE`, or the public half of a key that the ssh-agent holds"

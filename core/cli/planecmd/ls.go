@@ -94,7 +94,7 @@ func printMachines(c *command.Call, lv ListView, pages func(each func(page wire.
 			out.Head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
 		}
 		for i := range page.Machines {
-			if out.Lines {
+			if c.JSONLines {
 				page.Machines[i].Schema = wire.SchemaMachine
 			}
 			if err := add(&page.Machines[i], memory/len(page.Machines)); err != nil {

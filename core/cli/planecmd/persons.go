@@ -65,12 +65,11 @@ func personAdd(ctx context.Context, c *command.Call) error {
 	if err := checkOut(c); err != nil {
 		return err
 	}
-	p, client, err := operator.Connect(c)
+	p, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	ask.Signing(c, p, client)
 	a, err := client.Invite(ctx, wire.PersonRequest{Name: c.Arg(0), Role: c.String("role"), ExpiresS: c.Span("expires").Seconds()})
 	if err != nil {
 		return err

@@ -11,7 +11,6 @@ import (
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
 )
 
 func webCommand() *command.Command {
@@ -24,12 +23,11 @@ machine there. On a terminal, fleet shows the link as a QR code too.`,
 }
 
 func runWeb(ctx context.Context, c *command.Call) error {
-	plane, client, err := operator.Connect(c)
+	plane, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	ask.Signing(c, plane, client)
 	var verified *x509.Certificate
 	link, err := client.WebLink(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		if conn, ok := got.Conn.(*tls.Conn); ok {

@@ -17,6 +17,7 @@ func Clean(s string) string { return printable.Line(s) }
 // Fit escapes control characters in s and shortens the result to n characters.
 func Fit(s string, n int) string { return command.Fit(s, n) }
 
+// Age formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
 func Age(s *float64) string {
 	if s == nil {
 		return "-"
@@ -25,8 +26,8 @@ func Age(s *float64) string {
 }
 
 // ShadeOf returns the color for a state.
-func ShadeOf(word string) Shade {
-	switch word {
+func ShadeOf(state string) Shade {
+	switch state {
 	case wire.Present, wire.LifecycleRunning, wire.Ready:
 		return Good
 	case wire.Absent:
@@ -55,11 +56,12 @@ func Pairs(m map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-func Count(n int, one, more string) string {
+// Count returns n followed by the singular or the plural, as in "2 machines".
+func Count(n int, singular, plural string) string {
 	if n == 1 {
-		return "1 " + one
+		return "1 " + singular
 	}
-	return fmt.Sprintf("%d %s", n, more)
+	return fmt.Sprintf("%d %s", n, plural)
 }
 
 // WatchInterval is the refresh interval for --watch.

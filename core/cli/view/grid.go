@@ -23,8 +23,9 @@ const tableWidth = 80
 // finds every word.
 const anyWidth = math.MaxInt
 
+// ScreenOf returns the screen of a command's standard output.
 func ScreenOf(c *command.Call) Screen {
-	out := c.Stdout.Raw() // grid.add escapes control characters in the cells
+	out := c.Stdout.Raw() // Grid.Add escapes control characters in the cells
 	width := command.TerminalWidth(out)
 	if width == 0 {
 		return Screen{W: out, Width: anyWidth}
@@ -35,6 +36,7 @@ func ScreenOf(c *command.Call) Screen {
 // Shade is the color of a word on a terminal.
 type Shade int
 
+// Values of Shade.
 const (
 	Plain Shade = iota
 	Good
@@ -42,7 +44,7 @@ const (
 	Bad
 )
 
-var colours = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
+var colors = map[Shade]string{Good: "\x1b[32m", Warning: "\x1b[33m", Bad: "\x1b[31m"}
 
 // Cell is one field of a grid.
 type Cell struct {
@@ -54,10 +56,10 @@ func (s Screen) paint(text string, sh Shade) string {
 	if !s.Color || sh == Plain {
 		return text
 	}
-	return colours[sh] + text + "\x1b[0m"
+	return colors[sh] + text + "\x1b[0m"
 }
 
-// Grid is a table. "flex" lists the columns that may be truncated. If the table is wider than the screen, the
+// Grid is a table. Flex lists the columns that may be truncated. If the table is wider than the screen, the
 // widest of these columns is truncated first.
 type Grid struct {
 	Head []string
@@ -72,7 +74,8 @@ type Grid struct {
 // if `previous` is nil or has fewer columns than t.
 func (t *Grid) follow(previous *Grid) {
 	if previous != nil && len(previous.Head) >= len(t.Head) {
-		t.Head, t.above = previous.Head, previous.widths(anyWidth)
+		t.Head = previous.Head
+		t.above = previous.widths(anyWidth)
 	}
 }
 
@@ -124,10 +127,11 @@ func (t *Grid) widths(limit int) []int {
 	return widths
 }
 
+// Write prints the table with aligned columns.
 func (t *Grid) Write(s Screen) error {
 	widths := t.widths(s.Width)
 	var b strings.Builder
-	line := func(cells []Cell) {
+	writeRow := func(cells []Cell) {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
 		want := 0
 		for i, c := range cells {
@@ -145,10 +149,10 @@ func (t *Grid) Write(s Screen) error {
 		b.WriteByte('\n')
 	}
 	if t.above == nil {
-		line(Words(t.Head...))
+		writeRow(Words(t.Head...))
 	}
 	for _, r := range t.Rows {
-		line(r)
+		writeRow(r)
 	}
 	_, err := io.WriteString(s.W, b.String())
 	return err

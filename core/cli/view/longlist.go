@@ -9,50 +9,53 @@ import (
 )
 
 // A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
-// tableMemory bytes.
+// TableMemory bytes.
 const (
 	tableRows   = 5000
 	TableMemory = 64 << 20
 )
 
-// longList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
+// LongList prints a list of any length in constant memory: as a table, as JSON Lines, or as the same JSON
 // document that Call.Print would print. After an error, the document is left unterminated, so that no program
 // mistakes a partial list for a complete one.
-type longList[T any] struct {
-	// head is the enclosing document for --json. Its last field must be an empty array, into which the rows
-	// are inserted. Set head before calling add() or end().
+type LongList[T any] struct {
+	// Head is the enclosing document for --json. Its last field must be an empty array, into which the rows
+	// are inserted. Set Head before calling Add or End.
 	Head any
 
-	call        *command.Call
-	Lines, json bool
-	count       int
-	text        bytes.Buffer  // JSON that was not printed yet
-	enc         *json.Encoder // writes to the "text" buffer
-	table       func([]T) *Grid
-	held        []T   // rows of the table that were not printed yet
-	memory      int   // approximate size of the held rows, in bytes
-	printed     *Grid // the last batch of rows printed; supplies the column widths
+	call    *command.Call
+	json    bool
+	count   int
+	text    bytes.Buffer  // JSON that was not printed yet
+	enc     *json.Encoder // writes to the "text" buffer
+	table   func([]T) *Grid
+	held    []T   // rows of the table that were not printed yet
+	memory  int   // approximate size of the held rows, in bytes
+	printed *Grid // the last batch of rows printed; supplies the column widths
 }
 
-func NewLongList[T any](c *command.Call, table func([]T) *Grid) *longList[T] {
-	l := &longList[T]{call: c, table: table, Lines: c.JSONLines}
+// NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
+func NewLongList[T any](c *command.Call, table func([]T) *Grid) *LongList[T] {
+	l := &LongList[T]{call: c, table: table, json: c.JSON}
 	l.enc = json.NewEncoder(&l.text)
 	l.enc.SetEscapeHTML(false)
-	if l.json = !l.Lines && c.JSON; l.json {
+	if l.json {
 		l.enc.SetIndent("    ", "  ")
 	}
 	return l
 }
 
 // Add prints a row, possibly later. "memory" is the row's approximate size in bytes.
-func (l *longList[T]) Add(row *T, memory int) (err error) {
-	switch l.count++; {
-	case l.Lines:
+func (l *LongList[T]) Add(row *T, memory int) (err error) {
+	l.count++
+	switch {
+	case l.call.JSONLines:
 		err = l.addLine(row)
 	case l.json:
 		err = l.addElement(row)
 	default:
-		l.held, l.memory = append(l.held, *row), l.memory+memory
+		l.held = append(l.held, *row)
+		l.memory += memory
 	}
 	if err == nil && (len(l.held) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
 		err = l.flush()
@@ -60,7 +63,7 @@ func (l *longList[T]) Add(row *T, memory int) (err error) {
 	return err
 }
 
-func (l *longList[T]) addLine(row any) error {
+func (l *LongList[T]) addLine(row any) error {
 	m, ok := row.(*wire.Machine)
 	if !ok {
 		return l.enc.Encode(row)
@@ -69,12 +72,13 @@ func (l *longList[T]) addLine(row any) error {
 	return nil
 }
 
-func (l *longList[T]) addElement(row *T) error {
+func (l *LongList[T]) addElement(row *T) error {
 	if l.count > 1 {
 		l.text.WriteByte(',')
-	} else if err := command.WriteJSON(&l.text, l.Head, true); err != nil {
-		return err
 	} else {
+		if err := command.WriteJSON(&l.text, l.Head, true); err != nil {
+			return err
+		}
 		l.text.Truncate(l.text.Len() - len("]\n}\n"))
 	}
 	l.text.WriteString("\n    ")
@@ -83,7 +87,7 @@ func (l *longList[T]) addElement(row *T) error {
 	return err
 }
 
-func (l *longList[T]) flush() error {
+func (l *LongList[T]) flush() error {
 	if len(l.held) == 0 {
 		_, err := l.text.WriteTo(l.call.Stdout.Lines())
 		return err
@@ -91,16 +95,18 @@ func (l *longList[T]) flush() error {
 	g := l.table(l.held)
 	g.follow(l.printed)
 	clear(l.held)
-	l.printed, l.held, l.memory = g, l.held[:0], 0
+	l.printed = g
+	l.held = l.held[:0]
+	l.memory = 0
 	return g.Write(ScreenOf(l.call))
 }
 
 // End finishes the output. err is the error from reading the list, if any. If the table has no rows, the
 // message in "empty" is printed instead.
-func (l *longList[T]) End(err error, empty string) error {
+func (l *LongList[T]) End(err error, empty string) error {
 	switch {
 	case err != nil:
-		if l.Lines {
+		if l.call.JSONLines {
 			l.flush() // JSON Lines are useful even if the list is incomplete
 		}
 		return err
@@ -108,7 +114,7 @@ func (l *longList[T]) End(err error, empty string) error {
 		return l.call.Print(l.Head)
 	case l.json:
 		l.text.WriteString("\n  ]\n}\n")
-	case !l.Lines && l.count == 0:
+	case !l.call.JSONLines && l.count == 0:
 		l.call.Notef("%s", empty)
 	}
 	return l.flush()

@@ -19,19 +19,20 @@ func LifecycleWords(l wire.MachineLifecycle) string {
 // ReadinessWords summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
 func ReadinessWords(r wire.MachineReadiness) string {
 	if r.State == wire.Blocked && len(r.Blockers) > 0 {
-		return blockerWord(r.Blockers)
+		return blockerSummary(r.Blockers)
 	}
 	return r.State
 }
 
-// blockerWord returns the first blocker's code, followed by "+N" if there are N more. It skips warnings.
-func blockerWord(b []wire.Blocker) string {
+// blockerSummary returns the first blocker's code, followed by "+N" if there are N more. It skips warnings.
+func blockerSummary(b []wire.Blocker) string {
 	n, first := 0, ""
 	for _, x := range b {
 		if x.Severity == wire.SeverityWarn {
 			continue
 		}
-		if n++; first == "" {
+		n++
+		if first == "" {
 			first = x.Code
 		}
 	}
@@ -41,6 +42,7 @@ func blockerWord(b []wire.Blocker) string {
 	return first
 }
 
+// PrintBlockers prints the blockers of the named machine, each with its remedy.
 func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
 	for _, x := range all {
 		severity := x.Severity
