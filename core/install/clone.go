@@ -15,32 +15,32 @@ import (
 
 // formerLink returns the stored link of the admitted machine, or an empty link. `same` reports whether the
 // link and this install use the same SSH destination.
-func (r *run) formerLink() (l operator.Link, same bool, err error) {
-	links, err := r.Links.Links()
-	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == r.admitted.Machine }); i >= 0 {
+func (op *installer) formerLink() (l operator.Link, same bool, err error) {
+	links, err := op.env.Links.Links()
+	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == op.inst.machine }); i >= 0 {
 		l = links[i]
 	}
-	return l, l.Host == r.o.Host && slices.Equal(l.SSHArgs, r.o.SSH.Args()), err
+	return l, op.conn.dest.isOf(l), err
 }
 
 // refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several checks
 // to detect a clone, so refuseClone also uses a heuristic: the plane reports the machine as running, but this install
 // has a different SSH destination, OS machine ID and name.
-func (r *run) refuseClone(ctx context.Context) error {
-	l, same, err := r.formerLink()
+func (op *installer) refuseClone(ctx context.Context) error {
+	l, same, err := op.formerLink()
 	if same || err != nil {
 		return err
 	}
-	row, err := r.Plane.Machine(ctx, r.admitted.Machine)
+	row, err := op.env.Plane.Machine(ctx, op.inst.machine)
 	if err != nil {
 		return err
 	}
-	newID := place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest
-	allNew := l.Host != "" && newID && r.o.Name != "" && r.o.Name != row.Name
+	newID := place.PerHost(op.inst.dirs.Data) && path.Base(op.inst.dirs.Data) != hostOf(op.inst.facts).Digest
+	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || allNew && Running(row) {
-		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which seems to run on another host too", r.o.Host, row.Name, row.ID).
+		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which seems to run on another host too", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
-				r.agentdCommand("uninstall"), r.hostCommand("host", "link", row.ID))
+				op.inst.agentdCommand("uninstall"), op.conn.dest.command("host", "link", row.ID))
 	}
 	return nil
 }

@@ -56,8 +56,9 @@ func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]place.Dir
 // preferAdmitted filters out installations without a credential, which are left over from failed installs. If
 // none has a credential, it returns the whole list.
 func preferAdmitted(all []installed) []installed {
-	if with := slices.DeleteFunc(slices.Clone(all), func(in installed) bool { return in.machine == "" }); len(with) > 0 {
-		return with
+	admitted := slices.DeleteFunc(slices.Clone(all), func(in installed) bool { return in.machine == "" })
+	if len(admitted) > 0 {
+		return admitted
 	}
 	return all
 }

@@ -10,37 +10,41 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-func (r *run) connect(ctx context.Context) (bool, string, error) {
-	err := r.dial(ctx, &r.o.Confirm)
-	if err != nil {
+// firstContact has the steps "connect" and "host-key" of the operations that may meet a host for the first time.
+type firstContact struct {
+	conn    *ownedSSH
+	confirm ssh.Confirmation
+	doc     *wire.Install
+}
+
+func (c firstContact) connect(ctx context.Context) (bool, string, error) {
+	if err := c.conn.dial(ctx, &c.confirm); err != nil {
 		return false, "", err
 	}
-	return false, r.config.String(), nil
+	recordLogin(c.doc, c.conn.Conn)
+	return false, c.conn.Config.String(), nil
 }
 
-// dial connects to r.o.Host. If confirm is nil, the keys of all jump hosts must already be pinned.
-func (r *run) dial(ctx context.Context, confirm *ssh.Confirmation) (err error) {
-	if r.conn, err = r.Connect(ctx, r.o.Host, r.o.SSH, confirm); err != nil {
-		return err
-	}
-	r.config, r.doc.HostKey, r.doc.Matched.Account = r.conn.Config, keyDoc(r.conn.SeenKey()), true
-	return nil
-}
-
-func (r *run) hostKey(ctx context.Context) (bool, string, error) {
-	if r.conn.Pinned {
-		r.doc.Matched.HostKey = true
+func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
+	if c.conn.Pinned {
+		c.doc.Matched.HostKey = true
 		return true, "pinned", nil
 	}
-	by, err := r.Decide(ctx, r.conn.SeenKey(), r.o.Confirm)
+	by, err := c.conn.env.Decide(ctx, c.conn.SeenKey(), c.confirm)
 	if err != nil {
 		return false, "", err
 	}
-	if err := r.conn.Confirm(ctx, by); err != nil {
+	if err := c.conn.Confirm(ctx, by); err != nil {
 		return false, "", err
 	}
-	r.doc.Matched.HostKey = true
+	c.doc.Matched.HostKey = true
 	return false, "confirmed by " + by, nil
+}
+
+// recordLogin notes in the result document that the account has logged in, and which key the host has shown.
+func recordLogin(doc *wire.Install, conn *ssh.Conn) {
+	doc.HostKey = keyDoc(conn.SeenKey())
+	doc.Matched.Account = true
 }
 
 // keyDoc converts a host key and its supporting evidence, such as a known_hosts match, for --json output.

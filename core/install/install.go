@@ -1,350 +1,257 @@
-// Package install installs agentd on a machine over SSH and admits the machine to the
-// plane. It has ten steps: connect, host-key, platform, admit, upload, verify,
-// credential, service, first-check, match.
-//
-// An install can be interrupted anywhere and run again (R6). This always ends in a
-// correct state, for these reasons:
-//
-//   - Every step looks for its own result, on the machine or on the plane. The installer does
-//     not store its progress. It skips a finished step because the result of the step exists.
-//   - The installation ID, the version directory, the credential and the service files are
-//     complete before a rename or a hard link gives them their final names.
-//   - The installation ID is created once, with a hard link, which cannot replace an existing file, so two
-//     installers use the same ID. The plane has at most one machine record per installation ID, so they also
-//     get the same machine.
-//   - The installer creates the secret and sends its digest to the plane first. If the secret
-//     is then lost before it reaches the machine, the credential has never worked, and the next
-//     install replaces it. If the secret arrived and worked, the plane answers `living`, and
-//     the credential step is skipped.
-//   - A lock prevents two installers from working on one machine at the same time. The lock
-//     belongs to a shell on the machine that ends with the SSH connection. When this shell has
-//     ended, the lock is free.
-//
-// The secret is sent only on the standard input of SSH (R1).
-//
-// Local runs the steps of an update or an uninstall on the machine itself.
-//
-// The package knows nothing about command lines and terminals, or about how plugins are
-// found and started. Env provides these.
 package install
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// Plane is the part of the plane's API that an install needs.
-type Plane interface {
-	Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error)
-	Machine(ctx context.Context, id string) (wire.Machine, error)
-	Delete(ctx context.Context, id string) (wire.DeleteAnswer, error)
-}
+// installer is one install in progress. Each step reads what the steps before it have set.
+type installer struct {
+	env      *Env
+	opts     Options
+	progress *progress
+	conn     *ownedSSH
 
-// EnrollingPlane is the Plane used when the person who installs is not logged in. Its Admit method blocks
-// until someone who is logged in approves the machine. Call Introduce first, to set the machine details that
-// the approver will see.
-type EnrollingPlane interface {
-	Plane
-	Introduce(r wire.EnrollReport)
-}
+	// Set by "platform".
+	inst    *installation
+	art     *artifact.Artifact
+	version string // the version that agentd should run; the old one if the update is deferred (R4)
 
-// Env holds the package's dependencies.
-type Env struct {
-	Plane Plane
-	// Whoami asks the plane who is logged in. Only Uninstall needs it.
-	Whoami func(ctx context.Context) (wire.Whoami, error)
-	// Links, PlaneURL and RootsPEM describe the plane that the person is logged in to.
-	Links    *operator.Plane
-	PlaneURL string
-	RootsPEM string
-	// PersonKey is the person's login key in authorized_keys format. It may be empty.
-	PersonKey string
+	// Set by "admit".
+	admitted wire.AdmitAnswer
+	secret   secret.Text // the new credential; empty if the machine keeps its own
+	leaves   string      // the old plane's URL if --replace moves the machine; otherwise ""
 
-	ssh.Connector
-
-	// Managers returns the names of the service-manager plugins for a platform. Launch starts such
-	// a plugin, and can be called from several goroutines.
-	Managers func(goos, goarch string) []string
-	Launch   func(ctx context.Context, name string) (register.Manager, error)
-
-	Artifact func(goos, goarch string) (*artifact.Artifact, error)
-	Signers  artifact.Signers
-
-	// Open connects to agentd on a machine.
-	Open OpenAgent
-
-	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
-	AcceptLostWork bool
-
-	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
-	// If Agree is nil, Options.Replace takes effect without confirmation.
-	Agree func(ctx context.Context, lines ...string) (bool, error)
-
-	// Report is called after every step. Notice is called with a message when the install
-	// starts to wait for something. Sent is called with the progress of an upload, in
-	// bytes.
-	Report func(wire.Step)
-	Notice func(format string, args ...any)
-	Sent   func(sent, size int64)
-}
-
-// Options are the options of one install.
-type Options struct {
-	Host    string
-	SSH     sshconfig.Flags
-	Name    string
-	Labels  map[string]string
-	Scope   string // user | system | "" to choose automatically
-	Manager string // a plugin's name, or "auto"
-	Confirm ssh.Confirmation
-	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
-	// admitted.
-	CallerRenames bool
-	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
-	// machine's current signers. If it is empty, newSigners chooses the default.
-	StatementSigners []byte
-	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
-	// current setting.
-	Listen string
-	// Proxy says how the machine reaches the plane.
-	Proxy proxy.Choice
-	// Replace allows moving a machine from another plane to this one.
-	Replace bool
-}
-
-// run is one install, update, rollback or uninstall in progress.
-type run struct {
-	*Env
-	orphan  bool // the service exists but the installation is gone, so the machine ID is unknown
-	removes bool // the run is an uninstall
-	reads   bool // the run is read-only, so it takes no lock
-
-	o        Options
-	doc      *wire.Install
-	config   *sshconfig.Config
-	conn     *ssh.Conn     // nil for Local
-	link     operator.Link // the linked machine; empty in an install
-	borrowed bool          // the caller owns conn and closes it
-	unlock   func()        // releases the lock that lockInOwnShell took
-	facts    *ssh.Facts
-	remote   *ssh.Remote
-
-	lockOwner  int    // Local only: the PID of the lock holder
-	ownSession string // Local only: the ID of the session that runs this program, or ""
-
-	dirs         place.Dirs
-	scope        string
-	record       *wire.ServiceRecord // the service record on the machine, or nil
-	found        found
-	manager      register.Manager
-	detected     *sdk.Detection // the result of manager.Detect; nil until Detect has run
-	installation secret.Text
-	admitted     wire.AdmitAnswer
-	secret       secret.Text
-	leaves       string // the old plane's URL if --replace moves the machine; otherwise ""
-	delivered    bool   // the machine has stored the new credential
-	art          *artifact.Artifact
-	version      string // the version that agentd should run; the old one if the update is deferred (R4)
-	automatic    bool   // the update was not requested by a person (R4)
-	agentDown    bool   // agentd does not answer
-	planeAnswers bool   // the plane answers agentd's checks
-	trial        bool   // the new version gets a trial run before it becomes current
-	former       string // the version to roll back to, or ""
-}
-
-// stepTimeout is the time limit for one step. The "admit" step gets admitTimeout instead, because it may wait
-// for a person to approve a code, which is valid for ten minutes.
-const (
-	stepTimeout  = 5 * time.Minute
-	admitTimeout = 12 * time.Minute
-)
-
-// step runs do() as one step of the install, and records the result. do() returns whether the step was already
-// done, and an optional detail to show to the person.
-func (r *run) step(ctx context.Context, name string, do func(ctx context.Context) (skipped bool, detail string, err error)) error {
-	limit := stepTimeout
-	if name == "admit" {
-		limit = admitTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	begin := time.Now()
-	r.Notice("%s", name)
-	skipped, detail, err := do(ctx)
-	s := wire.Step{Name: name, Status: wire.StepOK, MS: time.Since(begin).Milliseconds(), Detail: detail}
-	switch {
-	case err != nil:
-		s.Status, s.Detail = wire.StepFailed, err.Error()
-	case skipped:
-		s.Status = wire.StepSkipped
-	}
-	r.doc.Steps = append(r.doc.Steps, s)
-	r.Report(s)
-	return err
+	// Set by "verify".
+	trial  bool   // the new version gets a trial run before it becomes current
+	former string // the version to roll back to, or ""
 }
 
 // Install installs agentd on a machine and links the machine. Even on error, it returns a document that lists
 // the steps taken.
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
-	own := *e
-	r := &run{Env: &own, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
-	own.JumpKey = func(m hostkey.SeenKey, by string, err error) {
-		r.doc.Jumps = append(r.doc.Jumps, jumpDoc(m, by, err))
+	env := *e
+	p := env.newProgress(o.Host)
+	env.JumpKey = func(m hostkey.SeenKey, by string, err error) {
+		p.doc.Jumps = append(p.doc.Jumps, jumpDoc(m, by, err))
 		if e.JumpKey != nil {
 			e.JumpKey(m, by, err)
 		}
 	}
-	defer r.close()
-	for _, s := range []struct {
-		name string
-		do   func(context.Context) (bool, string, error)
-	}{
-		{"connect", r.connect}, {"host-key", r.hostKey}, {"platform", r.platform}, {"admit", r.admit},
-		{"upload", r.upload}, {"verify", r.verify}, {"credential", r.credentialAndProxy}, {"service", r.service},
-		{"first-check", r.firstCheck}, {"match", r.match},
+	op := &installer{env: &env, opts: o, progress: p, conn: env.newOwnedSSH(o.Host, o.SSH)}
+	defer op.close()
+	contact := firstContact{op.conn, o.Confirm, p.doc}
+	for _, s := range []namedStep{
+		{"connect", contact.connect},
+		{"host-key", contact.hostKey},
+		{"platform", op.platform},
+		{"admit", op.admit},
+		{"upload", op.upload},
+		{"verify", op.verify},
+		{"credential", op.credentialAndProxy},
+		{"service", op.service},
+		{"first-check", op.firstCheck},
+		{"match", op.match},
 	} {
-		if err := r.step(ctx, s.name, s.do); err != nil {
-			var f *fault.Error
-			if !errors.As(err, &f) {
-				err = fmt.Errorf("%s: %w", s.name, err)
-			}
-			// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
-			// which does not indicate that the new version is broken.
-			if begun := s.name == "service" || s.name == "first-check"; r.former != "" && begun && fault.Of(err).Exit != fault.Refused {
-				err = r.rollBack(ctx, err)
-			}
-			return r.doc, r.withdraw(ctx, r.withReturnHint(err))
+		if err := p.step(ctx, s.name, s.do); err != nil {
+			return p.doc, op.failed(ctx, s.name, err)
 		}
 	}
-	return r.doc, nil
+	return p.doc, nil
 }
 
-func (r *run) close() {
-	if r.manager != nil {
-		r.closeManager(r.manager)
+func (op *installer) close() {
+	if op.inst != nil {
+		op.inst.stopManager()
 	}
-	if r.unlock != nil {
-		r.unlock()
-	}
-	if r.conn != nil && !r.borrowed {
-		r.conn.Close()
-	}
+	op.conn.close()
 }
 
-// admit creates or finds the machine record. The plane gets only the digests of the installation ID
-// and of the credential.
-func (r *run) admit(ctx context.Context) (bool, string, error) {
-	if p, ok := r.Plane.(EnrollingPlane); ok {
-		if r.found.credential { // the machine is already admitted, and looking up its record requires a login
-			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", r.o.Host).
-				WithHint("log in with fleet login %s, and then run this command again", r.PlaneURL)
-		}
-		p.Introduce(wire.EnrollReport{Host: r.facts.HostName, Account: r.facts.User, OS: r.facts.GOOS, Arch: r.facts.GOARCH,
-			Version: r.art.Manifest.Version, Scope: r.scope, ServiceManager: r.managerName()})
+// failed cleans up after a failed step, and returns the error of the install.
+func (op *installer) failed(ctx context.Context, step string, err error) error {
+	var f *fault.Error
+	if !errors.As(err, &f) {
+		err = fmt.Errorf("%s: %w", step, err)
 	}
-	was, err := r.readAdmission(ctx)
-	if err == nil {
-		err = r.mayLeave(ctx, was)
+	// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
+	// which does not indicate that the new version is broken.
+	started := step == "service" || step == "first-check"
+	if started && fault.Of(err).Exit != fault.Refused {
+		change := versionChange{progress: op.progress, inst: op.inst, from: op.former, to: op.art.ID}
+		err = change.undo(ctx, err)
 	}
-	if err != nil {
-		return false, "", err
-	}
-	fresh := secret.New("fm_")
-	request := wire.AdmitRequest{
-		InstallationDigest: r.installation.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
-		Name: r.o.Name, Labels: r.o.Labels, Scope: r.scope, ServiceManager: r.managerName(),
-	}
-	a, err := r.Plane.Admit(ctx, request)
-	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
-	// matching credential. Replace that record.
-	if err == nil && r.o.Replace && a.Status == wire.AdmitLiving && was.machine != "" && was.machine != a.Machine && was.plane != r.PlaneURL {
-		if _, err = r.Plane.Delete(ctx, a.Machine); err == nil {
-			a, err = r.Plane.Admit(ctx, request)
+	return op.withdraw(ctx, op.withReturnHint(err))
+}
+
+func (op *installer) upload(ctx context.Context) (bool, string, error) {
+	return op.inst.upload(ctx, op.art, op.progress.doc)
+}
+
+// verify unpacks the archive, and has the machine hash every file before the directory gets its final name
+// (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
+func (op *installer) verify(ctx context.Context) (bool, string, error) {
+	if op.progress.doc.Artifact.Sent {
+		if err := op.inst.unpack(ctx, op.art); err != nil {
+			return false, "", err
 		}
 	}
-	if err != nil {
-		return false, "", err
+	if op.inst.found.current == op.art.ID {
+		return !op.progress.doc.Artifact.Sent, "", nil
 	}
-	r.admitted = a
-	if was.proven && was.plane != r.PlaneURL {
-		r.leaves = was.plane
+	if op.inst.found.current != "" {
+		err := op.inst.requireIdle(ctx)
+		if hasCode(err, wire.CodeDeferred) {
+			return true, op.keepFormer(fault.Of(err)), nil
+		}
+		op.trial = err == nil && !op.inst.found.latched
 	}
-	if a.Status != wire.AdmitLiving {
-		r.secret = fresh
-		return false, a.Machine, nil
+	op.former = op.inst.found.current
+	if !op.trial {
+		if err := op.inst.setCurrent(ctx, op.art.ID); err != nil {
+			return false, "", err
+		}
 	}
-	if !r.found.credential {
-		return false, "", r.credentialLost()
-	}
-	if r.found.exposed {
-		return false, "", fault.New(fault.Refused, "credential_exposed", "the agent refuses %s/credential, because its mode gives other accounts access", r.dirs.Data).
-			WithHint("run this on the machine, and install again: %s", ssh.CommandLine([]string{"chmod", "-R", "go-rwx", r.dirs.Data}))
-	}
-	return true, a.Machine + " (already admitted)", r.refuseClone(ctx)
+	return false, "signed by " + op.art.SignedBy, nil
 }
 
-// credentialLost returns the error for an admitted machine that no longer has a working credential. The
-// installer does not repair this automatically.
-func (r *run) credentialLost() error {
-	return fault.New(fault.Refused, "credential_lost",
-		"%s is admitted as %s, but it no longer has a working credential", r.o.Host, r.admitted.Machine).
-		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", r.admitted.Machine)
+// keepFormer keeps the former version running, and returns a message that tells the
+// person why.
+func (op *installer) keepFormer(why *fault.Error) string {
+	op.version = op.inst.found.current
+	op.former = ""
+	op.trial = false
+	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.art.Manifest.Version)
 }
 
-// credential sends the secret to agentd on the standard input of SSH (R1).
-func (r *run) credential(ctx context.Context) (bool, string, error) {
-	note, err := r.signers(ctx)
+// firstCheck waits until the plane has confirmed agentd's machine record.
+func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
+	id, err := op.inst.awaitCheck(ctx, time.Time{})
 	if err != nil {
 		return false, "", err
 	}
-	more, err := r.keepLogin(ctx)
-	if err != nil {
-		return false, "", err
+	if op.trial {
+		if err := op.inst.makeCurrent(ctx, op.version); err != nil {
+			return false, "", err
+		}
+		op.inst.setHeld(ctx, "")
 	}
-	note = strings.Trim(note+"; "+more, "; ")
-	if r.secret.Empty() {
-		return true, strings.TrimSuffix("the machine has a working credential; "+note, "; "), nil
+	if op.former != "" {
+		op.inst.prune(ctx)
 	}
-	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: r.admitted.Machine,
-		Generation: r.admitted.Generation, Secret: r.secret.Reveal(),
-		Plane: wire.CredentialPlane{URL: r.PlaneURL, RootsPEM: r.RootsPEM}, Gate: r.admitted.Gate})
-	if err != nil {
-		return false, "", err
-	}
-	_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Data, r.version, fmt.Sprint(r.o.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
-		Body: `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`})
-	clear(doc)
-	if err != nil {
-		return false, "", fmt.Errorf("cannot write the credential: %w", err)
-	}
-	r.delivered = true
-	return false, note, nil
+	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.blockersBeforeLogout(ctx), nil
 }
 
-func (r *run) managerName() string {
-	if r.manager != nil {
-		return r.manager.Description().Name
+// probeTimeout limits the wait for the agent's probes.
+const probeTimeout = 15 * time.Second
+
+// blockersBeforeLogout returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
+// to the plane.
+func (inst *installation) blockersBeforeLogout(ctx context.Context) (note string) {
+	if inst.record == nil || !slices.Contains(inst.record.Needs, sdk.NeedBackground) {
+		return ""
 	}
-	if r.record != nil {
-		return r.record.Manager
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var st *wire.AgentStatus
+	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
+		st, err = a.Probe(ctx)
+		return err
+	})
+	if err != nil {
+		inst.env.Notef("cannot ask the agent for its blockers: %v", err)
+		return ""
 	}
-	return ""
+	for _, b := range st.Blockers {
+		if b.Severity != wire.SeverityWarn {
+			remedy := fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.machine, "MACHINE"))
+			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
+		}
+	}
+	return note
+}
+
+// match verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
+// the plane's machine record must all belong to the same machine (R5).
+func (op *installer) match(ctx context.Context) (bool, string, error) {
+	id, err := op.inst.identity(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	row, err := awaitPresent(ctx, op.env.Plane, op.inst.machine)
+	if err != nil {
+		return false, "", err
+	}
+	if err := agentclient.Match(id, row.ID, op.inst.facts.UID); err != nil {
+		return false, "", err
+	}
+	if row.Presence != wire.Present {
+		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
+	}
+	op.progress.doc.Matched.PlaneRow = true
+	op.progress.doc.Machine = &row
+	if err := op.env.learnAddress(id); err != nil {
+		return false, "", err
+	}
+	detail := row.Name
+	if note := op.opts.notApplied(row); note != "" && !op.opts.CallerRenames {
+		detail += "; " + note
+	}
+	if was, _, err := op.formerLink(); err == nil && was.Host != "" && was.Host != op.opts.Host {
+		detail += fmt.Sprintf("; the link now points to %s instead of %s", op.opts.Host, was.Host)
+	}
+	l := op.inst.newLink(row, op.version)
+	l.Audience = id.OrderAudience
+	return false, detail, op.env.Links.SaveLink(ctx, l)
+}
+
+// presentWithin limits the wait for a check that is late.
+const presentWithin = 15 * time.Second
+
+// awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check,
+// awaitPresent waits up to presentWithin for the next check. If none arrives, the record shows the machine as absent.
+func awaitPresent(ctx context.Context, plane Plane, machine string) (wire.Machine, error) {
+	for end := time.Now().Add(presentWithin); ; {
+		row, err := plane.Machine(ctx, machine)
+		if err != nil || row.Presence != wire.Absent || time.Now().After(end) {
+			return row, err
+		}
+		select {
+		case <-ctx.Done():
+			return row, ctx.Err()
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
+}
+
+// notApplied returns a note if the requested name or labels were ignored. An install applies them only to a
+// newly admitted machine. Later changes need `fleet rename` or `fleet label`.
+func (o Options) notApplied(row wire.Machine) string {
+	var notes, labels []string
+	if o.Name != "" && o.Name != row.Name {
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))
+	}
+	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
+		if v, ok := row.Labels[k]; !ok || v != o.Labels[k] {
+			labels = append(labels, k+"="+o.Labels[k])
+		}
+	}
+	if len(labels) > 0 {
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s", row.ID, strings.Join(labels, " ")))
+	}
+	return strings.Join(notes, "; ")
 }

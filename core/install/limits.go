@@ -39,23 +39,24 @@ func limitsFile(rec *wire.ServiceRecord) string {
 }
 
 // raiseLimits writes or removes the drop-in of a registered service. It reports whether the drop-in has changed.
-func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed bool, err error) {
-	file := limitsFile(r.record)
+func (inst *installation) raiseLimits(ctx context.Context, s *register.Service) (changed bool, err error) {
+	file := limitsFile(inst.record)
 	if file == "" {
 		return false, nil
 	}
-	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{file}, Body: limitsScript})
+	out, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{file}, Body: limitsScript})
 	if err != nil {
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
 	if !strings.Contains(string(out), "DefaultLimit") {
-		r.Notef("cannot read the resource limits of the SSH login or of systemd; the limits of the service stay as they are")
+		inst.env.Notef("cannot read the resource limits of the SSH login or of systemd; the limits of the service stay as they are")
 		return false, nil
 	}
 	if lines := higherLimits(string(out)); lines != "" {
-		changed, err = r.remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
+		changed, err = inst.remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
 	} else if strings.HasSuffix(string(out), "exists\n") {
-		changed, err = true, r.removeLimits(ctx)
+		changed = true
+		err = inst.removeLimits(ctx)
 	}
 	if err != nil || !changed {
 		return false, err
@@ -64,12 +65,12 @@ func (r *run) raiseLimits(ctx context.Context, s *register.Service) (changed boo
 }
 
 // removeLimits removes the drop-in, and its directory if that is empty.
-func (r *run) removeLimits(ctx context.Context) error {
-	file := limitsFile(r.record)
+func (inst *installation) removeLimits(ctx context.Context) error {
+	file := limitsFile(inst.record)
 	if file == "" {
 		return nil
 	}
-	if _, err := r.remote.RunOK(ctx, true, ssh.Script{Args: []string{file}, Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`}); err != nil {
+	if _, err := inst.remote.RunOK(ctx, true, ssh.Script{Args: []string{file}, Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`}); err != nil {
 		return fmt.Errorf("cannot remove %s on the machine: %w", file, err)
 	}
 	return nil

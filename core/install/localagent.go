@@ -11,19 +11,18 @@ import (
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
 )
 
-// openAgent connects to the local agentd. It implements OpenAgent.
-func (l Local) openAgent(ctx context.Context, _ *ssh.Conn, d place.Dirs) (Agent, error) {
+// openAgent connects to the local agentd.
+func (l localConnection) openAgent(ctx context.Context, d place.Dirs) (Agent, error) {
 	c := agentclient.New(runtimeDir(d.Runtime))
 	if err := c.Ready(ctx); err != nil {
 		return nil, err
 	}
-	if l.Session != "" {
-		// Verify l.Session: the session may have ended, or may belong to another installation.
-		if s, err := c.Session(ctx, l.Session); err == nil && s.State == wire.SessionRunning {
+	if l.session != "" {
+		// Verify l.session: the session may have ended, or may belong to another installation.
+		if s, err := c.Session(ctx, l.session); err == nil && s.State == wire.SessionRunning {
 			return fromSession{AgentOf(c)}, nil
 		}
 	}

@@ -52,7 +52,8 @@ func survey(ctx context.Context, host ssh.Runner, home string, dirs ...string) (
 // place.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
 func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, linked ...string) (sites, error) {
-	s, host := sites{dirs: map[string]place.Dirs{}}, hostOf(f)
+	s := sites{dirs: map[string]place.Dirs{}}
+	host := hostOf(f)
 	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
 		DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser}
 	computed, err := place.Resolve(facts)
@@ -63,7 +64,8 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, lin
 	if err != nil {
 		return s, err
 	}
-	switch facts.Data = all.Own(host, linked...); {
+	facts.Data = all.Own(host, linked...)
+	switch {
 	case all.Has(wanted) && path.Base(wanted) == host.Digest:
 		facts.Data = wanted
 	case all.Has(computed.Data):
@@ -80,48 +82,39 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *ssh.Facts, wanted string, lin
 	return s, nil
 }
 
-// places calls placesOf, passing the data directories from all links to this SSH destination.
-func (r *run) places(ctx context.Context) (sites, error) {
-	if r.link.DataDir != "" || r.Links == nil {
-		return placesOf(ctx, r.conn, r.facts, r.link.DataDir, r.link.DataDir)
+// defaultScope is the user scope, except for root: a user service needs a login session, which root usually does
+// not have.
+func defaultScope(f *ssh.Facts) string {
+	if f.UID == 0 {
+		return place.System
 	}
-	links, err := r.Links.Links()
-	if err != nil {
-		return sites{}, err
-	}
-	var linked []string
-	for _, l := range links {
-		if l.Host == r.o.Host && l.Account == r.facts.User && slices.Equal(l.SSHArgs, r.o.SSH.Args()) {
-			linked = append(linked, l.DataDir)
-		}
-	}
-	return placesOf(ctx, r.conn, r.facts, "", linked...)
+	return place.User
 }
 
 // claim marks the installation as belonging to this host if the OS machine ID has changed since the install.
 // Otherwise agentd would refuse to run here.
-func (r *run) claim(ctx context.Context) error {
-	h := hostOf(r.facts)
-	if !place.PerHost(r.dirs.Data) || path.Base(r.dirs.Data) == h.Digest {
+func (inst *installation) claim(ctx context.Context) error {
+	h := hostOf(inst.facts)
+	if !place.PerHost(inst.dirs.Data) || path.Base(inst.dirs.Data) == h.Digest {
 		return nil
 	}
-	_, err := r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.HostFile), h.Line(), 0o600, false)
+	_, err := inst.remote.WriteFile(ctx, path.Join(inst.dirs.Data, place.HostFile), h.Line(), 0o600, false)
 	return err
 }
 
 // joinHome records that this host shares its home directory with other hosts. It returns a note for the step's
 // progress line.
-func (r *run) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
-	if place.PerHost(r.dirs.Data) && path.Base(r.dirs.Data) != hostOf(r.facts).Digest {
-		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + r.dirs.Data, nil
+func (inst *installation) joinHome(ctx context.Context, others place.Survey) (note string, err error) {
+	if place.PerHost(inst.dirs.Data) && path.Base(inst.dirs.Data) != hostOf(inst.facts).Digest {
+		return "; the host's OS machine ID has changed, but the host still uses its existing installation in " + inst.dirs.Data, nil
 	}
-	if len(others) == 0 || r.scope != place.User {
+	if len(others) == 0 || inst.scope != place.User {
 		return "", nil
 	}
-	_, err = r.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Dir(r.dirs.Data), place.SharedFile},
+	_, err = inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Dir(inst.dirs.Data), place.SharedFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
 	if err == nil {
-		_, err = r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.HostFile), hostOf(r.facts).Line(), 0o600, false)
+		_, err = inst.remote.WriteFile(ctx, path.Join(inst.dirs.Data, place.HostFile), hostOf(inst.facts).Line(), 0o600, false)
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)

@@ -1,9 +1,8 @@
 package install
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"path"
@@ -13,23 +12,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
 )
-
-// found describes the state of an existing installation.
-type found struct {
-	credential bool
-	exposed    bool // other accounts can access the credential file, so agentd refuses to use it
-	latched    bool
-	current    string // content hash of the current version, or ""
-	previous   string // content hash of the previous version, or ""
-	held       string // content hash of a version that automatic updates must skip, `unreadable`, or ""
-}
-
-// unreadable is the value of found.held if place.HeldFile exists but does not contain a valid version.
-// Automatic updates then skip every version.
-const unreadable = "unreadable"
 
 // The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety
 // margin.
@@ -90,198 +74,128 @@ func checkSpace(f *ssh.Facts) error {
 	return nil
 }
 
-func (r *run) platform(ctx context.Context) (bool, string, error) {
-	var err error
-	if r.facts, err = r.conn.Facts(ctx); err != nil {
-		return false, "", err
-	}
-	places, err := r.places(ctx)
+// platform chooses the scope, the artifact and the service manager. It checks all preconditions before it creates
+// and locks the data directory, so that a refused install leaves nothing on the machine.
+func (op *installer) platform(ctx context.Context) (bool, string, error) {
+	host, err := op.env.newSearch(ctx, op.conn, operator.Link{})
 	if err != nil {
 		return false, "", err
 	}
-	all, err := listInstalled(ctx, r.conn, places.dirs)
+	all, err := listInstalled(ctx, op.conn.Conn, host.places.dirs)
 	if err != nil {
 		return false, "", err
 	}
-	r.scope = r.o.Scope
-	if r.scope == "" {
-		if r.scope, err = choose(preferAdmitted(all), operator.Link{}); err != nil {
-			return false, "", err
-		}
-	}
-	if r.scope == "" {
-		// Default to the user scope, except for root: a user service needs a login session, which root usually does
-		// not have.
-		if r.scope = place.User; r.facts.UID == 0 {
-			r.scope = place.System
-		}
-	}
-	if err := r.askSudo(ctx); err != nil {
+	if op.inst, err = op.chooseInstallation(ctx, host, all); err != nil {
 		return false, "", err
 	}
-	if r.scope == place.System {
-		if err := measureSystemDisk(ctx, r.conn, r.facts); err != nil {
-			return false, "", err
-		}
-	}
-	if err := checkPlatform(r.facts, r.scope); err != nil {
+	if err := op.chooseArtifact(ctx); err != nil {
 		return false, "", err
 	}
-	if r.dirs, err = places.in(r.scope); err != nil {
+	if err := op.chooseService(ctx); err != nil {
 		return false, "", err
 	}
-	r.useHost(r.conn)
-	if r.art, err = r.Artifact(r.facts.GOOS, r.facts.GOARCH); err != nil {
+	if err := op.createAndLock(ctx); err != nil {
 		return false, "", err
 	}
-	r.version = r.art.ID
-	if full := checkSpace(r.facts); full != nil {
-		if there, err := intact(ctx, r.remote, r.dirs.Data, r.art); err != nil || !there {
-			return false, "", errors.Join(err, full)
-		}
+	inst := op.inst
+	note, err := inst.joinHome(ctx, host.places.others)
+	if len(all) == 1 && all[0].scope != inst.scope && host.places.rival == "" {
+		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.uninstallCommand(all[0].scope))
 	}
-	// Check all preconditions first, so that a refused install leaves nothing on the machine.
-	if r.record, err = r.readRecord(ctx); err != nil {
-		return false, "", err
-	}
-	if r.manager, err = r.chooseManager(ctx); err != nil {
-		return false, "", err
-	}
-	if r.record == nil {
-		if err := checkSystemFiles(ctx, r.conn, r.remote, r.manager, r.dirs); err != nil {
-			return false, "", err
-		}
-		if err := checkServiceFiles(ctx, r.conn, r.remote, r.manager, r.dirs); err != nil {
-			return false, "", err
-		}
-	}
-	if err := r.makeDataDir(ctx); err != nil {
-		return false, "", err
-	}
-	if err := r.lock(ctx); err != nil {
-		return false, "", err
-	}
-	if err := r.sameRecord(ctx); err != nil {
-		return false, "", err
-	}
-	r.settleRuntime()
-	r.remote.Manager = r.manager.Description().Name
-	if err := r.readInstallation(ctx); err != nil {
-		return false, "", err
-	}
-	if err := r.claim(ctx); err != nil {
-		return false, "", err
-	}
-	note, err := r.joinHome(ctx, places.others)
-	if len(all) == 1 && all[0].scope != r.scope && places.rival == "" {
-		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, r.uninstallCommand(all[0].scope))
-	}
-	return false, fmt.Sprintf("%s, %s scope, %s%s", r.facts, r.scope, r.manager.Description().Name, note), err
+	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.facts, inst.scope, inst.managerName(), note), err
 }
 
-// sameRecord reads the service record again, because another install may have changed it before this install
-// got the lock. If the record has changed, sameRecord chooses the service manager again.
-func (r *run) sameRecord(ctx context.Context) error {
-	now, err := r.readRecord(ctx)
-	if err != nil || reflect.DeepEqual(now, r.record) {
+// chooseInstallation picks the scope, and checks that the host can have an installation there. `all` lists the
+// account's existing installations.
+func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*installation, error) {
+	scope := op.opts.Scope
+	if scope == "" {
+		existing, err := choose(preferAdmitted(all), operator.Link{})
+		if err != nil {
+			return nil, err
+		}
+		scope = cmp.Or(existing, defaultScope(host.facts))
+	}
+	if err := askSudo(ctx, op.conn, host.facts, scope); err != nil {
+		return nil, err
+	}
+	if scope == place.System {
+		if err := measureSystemDisk(ctx, op.conn.Conn, host.facts); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkPlatform(host.facts, scope); err != nil {
+		return nil, err
+	}
+	dirs, err := host.places.in(scope)
+	if err != nil {
+		return nil, err
+	}
+	return op.env.newInstallation(op.conn, host.facts, scope, dirs), nil
+}
+
+// chooseArtifact picks the artifact for the host's platform. It fails if the artifact neither fits on the disk nor
+// is there already.
+func (op *installer) chooseArtifact(ctx context.Context) (err error) {
+	inst := op.inst
+	if op.art, err = op.env.Artifact(inst.facts.GOOS, inst.facts.GOARCH); err != nil {
 		return err
 	}
-	r.record, r.detected = now, nil
-	r.closeManager(r.manager)
-	r.manager = nil
-	r.manager, err = r.chooseManager(ctx)
-	return err
-}
-
-// askSudo checks whether sudo works, but only if the scope requires root.
-func (r *run) askSudo(ctx context.Context) (err error) {
-	if r.scope == place.System && r.facts.UID != 0 {
-		r.facts.Sudo, err = r.conn.Sudo(ctx)
+	op.version = op.art.ID
+	full := checkSpace(inst.facts)
+	if full == nil {
+		return nil
 	}
-	return err
-}
-
-// makeDataDir creates the data directory with mode 0700 for the account.
-func (r *run) makeDataDir(ctx context.Context) error {
-	s := ssh.Script{Args: []string{r.dirs.Data, fmt.Sprint(r.facts.UID)}, Body: `
-set -e
-umask 077
-[ -L "$1" ] && { echo "$1 is a symbolic link" >&2; exit 1; }
-[ -d "$1" ] || mkdir -p "$1"
-chmod 700 "$1"`}
-	if r.scope == place.System {
-		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
-chmod go+x "$p"
-[ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
-	}
-	if _, err := r.remote.RunOK(ctx, r.scope == place.System, s); err != nil {
-		return fmt.Errorf("cannot create %s on the machine: %w", r.dirs.Data, err)
+	there, err := intact(ctx, inst.remote, inst.dirs.Data, op.art)
+	if err != nil || !there {
+		return errors.Join(err, full)
 	}
 	return nil
 }
 
-// installationScript prints the installation ID and the state of the installation. If there is no ID, it
-// creates one: it writes and syncs a temporary file with mode 0600, and hard-links the file to its final
-// name. Unlike a rename, this cannot replace an existing ID.
-const installationScript = `
-umask 077
-f=$1/installation
-if [ ! -s "$f" ]; then
-  t=$1/.installation.fleet-tmp-$$
-  trap 'rm -f "$t"' EXIT
-  cat > "$t" && { sync "$t" 2>/dev/null || sync; } || exit 1
-  [ -e "$f" ] && rm -f "$f"
-  ln "$t" "$f" 2>/dev/null
-  sync "$1" 2>/dev/null || sync
-fi
-cat "$f" || exit 1
-[ -s "$1/credential" ] || [ -s "$1/credential.next" ] && echo credential
-[ -f "$1/credential" ] && case $(ls -lLn "$1/credential") in -???------*) ;; -*) echo exposed;; esac
-[ -e "$1/latch" ] && echo latched
-[ -L "$1/current" ] && printf 'current %s\n' "$(readlink "$1/current")"
-[ -L "$1/previous" ] && printf 'previous %s\n' "$(readlink "$1/previous")"
-[ -e "$1/held" ] && { h=$(cat "$1/held") && [ ${#h} = 64 ] || h=` + unreadable + `; printf 'held %s\n' "$h"; }
-true`
+// chooseService starts the service manager's plugin. For a new service, it checks that the files can be written.
+func (op *installer) chooseService(ctx context.Context) (err error) {
+	inst := op.inst
+	if inst.record, err = inst.readRecord(ctx); err != nil {
+		return err
+	}
+	if err := inst.chooseManager(ctx, op.opts.Manager); err != nil {
+		return err
+	}
+	if inst.record != nil {
+		return nil
+	}
+	if err := checkSystemFiles(ctx, op.conn.Conn, inst.remote, inst.manager, inst.dirs); err != nil {
+		return err
+	}
+	return checkServiceFiles(ctx, op.conn.Conn, inst.remote, inst.manager, inst.dirs)
+}
 
-// readInstallation reads the installation ID and the state of the installation, and creates the ID
-// if there is none.
-func (r *run) readInstallation(ctx context.Context) error {
-	var id [16]byte
-	rand.Read(id[:])
-	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data}, Input: []byte(hex.EncodeToString(id[:]) + "\n"), Body: installationScript})
+// createAndLock creates the data directory, locks it and reads its state. It does not wait for the lock.
+func (op *installer) createAndLock(ctx context.Context) error {
+	inst := op.inst
+	if err := inst.makeDataDir(ctx); err != nil {
+		return err
+	}
+	if err := op.conn.tryLock(ctx, inst.dirs.Data); err != nil {
+		return err
+	}
+	// Another install may have changed the service record before this one got the lock.
+	record, err := inst.readRecord(ctx)
 	if err != nil {
-		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
+		return err
 	}
-	lines := strings.Fields(string(out))
-	if len(lines) == 0 {
-		return errors.New("cannot read the installation ID on the machine")
-	}
-	if raw, err := hex.DecodeString(lines[0]); err != nil || len(raw) != 16 {
-		return fault.New(fault.Refused, "installation_torn", "%s/installation on the machine is not a valid installation ID", r.dirs.Data).
-			WithHint("delete the machine with fleet delete, remove the file, and install again")
-	}
-	r.installation = secret.Of(lines[0])
-	r.found = parseFound(lines)
-	return nil
-}
-
-// parseFound reads the output of installationScript, split into words.
-func parseFound(lines []string) (f found) {
-	for i, w := range lines[1:] {
-		switch {
-		case w == "credential":
-			f.credential = true
-		case w == "exposed":
-			f.exposed = true
-		case w == "latched":
-			f.latched = true
-		case w == "current" && i+2 < len(lines):
-			f.current = path.Base(lines[i+2])
-		case w == "previous" && i+2 < len(lines):
-			f.previous = path.Base(lines[i+2])
-		case w == "held" && i+2 < len(lines):
-			f.held = lines[i+2]
+	if !reflect.DeepEqual(record, inst.record) {
+		inst.record = record
+		inst.stopManager()
+		if err := inst.chooseManager(ctx, op.opts.Manager); err != nil {
+			return err
 		}
 	}
-	return f
+	inst.settleRuntime()
+	inst.remote.Manager = inst.managerName()
+	if err := inst.readState(ctx); err != nil {
+		return err
+	}
+	return inst.claim(ctx)
 }

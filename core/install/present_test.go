@@ -25,8 +25,8 @@ func (p latePlane) Machine(context.Context, string) (wire.Machine, error) {
 func TestInstallWaitsForLateCheck(t *testing.T) { // R5
 	synctest.Test(t, func(t *testing.T) {
 		for late, want := range map[time.Duration]string{0: wire.Present, 5 * time.Second: wire.Present, time.Minute: wire.Absent} {
-			r := &run{Env: &Env{Plane: latePlane{check: time.Now().Add(late)}}}
-			if row, err := r.awaitPresent(t.Context()); err != nil || row.Presence != want {
+			plane := latePlane{check: time.Now().Add(late)}
+			if row, err := awaitPresent(t.Context(), plane, ""); err != nil || row.Presence != want {
 				t.Errorf("a check that is %v late: got %s, %v, want %s", late, row.Presence, err, want)
 			}
 		}

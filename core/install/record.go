@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,12 +18,20 @@ import (
 // service's files. This works only for the "systemd" and "plain" plugins.
 
 // readRecord reads the service record. It returns nil if no service is registered.
-func (r *run) readRecord(ctx context.Context) (*wire.ServiceRecord, error) {
-	rec, err := register.ReadRecord(ctx, r.remote, r.dirs.Data)
-	if errors.Is(err, register.ErrDamagedRecord) || err == nil && rec == nil && r.removes {
-		return r.recoverRecord(ctx)
+func (inst *installation) readRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+	rec, err := register.ReadRecord(ctx, inst.remote, inst.dirs.Data)
+	if errors.Is(err, register.ErrDamagedRecord) {
+		return inst.recoverRecord(ctx)
 	}
 	return rec, err
+}
+
+// useRecord sets the service record, which may be nil.
+func (inst *installation) useRecord(record *wire.ServiceRecord) {
+	inst.record = record
+	if record != nil {
+		inst.remote.Manager = record.Manager
+	}
 }
 
 // serviceScript prints the service manager and the service file for the installation in $1. $2 is the
@@ -39,48 +46,29 @@ done`
 
 // recoverRecord reconstructs a partial record from the service files. It returns nil if there are no such
 // files.
-func (r *run) recoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
-	units := path.Join(r.facts.Home, ".config/systemd/user")
-	if r.scope == place.System {
+func (inst *installation) recoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+	units := path.Join(inst.facts.Home, ".config/systemd/user")
+	if inst.scope == place.System {
 		units = "/etc/systemd/system"
 	}
-	out, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
+	out, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil || !found {
 		return nil, err
 	}
-	return &wire.ServiceRecord{Scope: r.scope, Manager: manager, Unit: unit}, nil
-}
-
-// findOrphan looks for a service whose installation is gone, and prepares to uninstall it. No lock is taken,
-// because the lock file would be part of the installation.
-func (r *run) findOrphan(ctx context.Context, places sites) (found bool, err error) {
-	for _, scope := range []string{place.User, place.System} {
-		if cmp.Or(r.o.Scope, r.link.Scope, scope) != scope {
-			continue
-		}
-		r.scope, r.dirs = scope, places.dirs[scope]
-		r.useHost(r.conn)
-		if r.record, err = r.recoverRecord(ctx); err != nil {
-			return false, err
-		}
-		if r.record != nil {
-			r.remote.Manager, r.orphan = r.record.Manager, true
-			return true, r.askSudo(ctx)
-		}
-	}
-	return false, nil
+	return &wire.ServiceRecord{Scope: inst.scope, Manager: manager, Unit: unit}, nil
 }
 
 // settleRuntime prefers the runtime directory in the service record to the one computed for this login. The
 // computed directory can vary between logins, but the running agent's sockets are in the recorded one.
-func (r *run) settleRuntime() {
-	switch manager := r.managerName(); {
-	case r.scope != place.User:
-	case r.record != nil && r.record.DataDir == r.dirs.Data && usableRuntime(r.record.RuntimeDir, r.facts):
-		r.dirs.Runtime = r.record.RuntimeDir
+func (inst *installation) settleRuntime() {
+	manager := inst.managerName()
+	switch {
+	case inst.scope != place.User:
+	case inst.record != nil && inst.record.DataDir == inst.dirs.Data && usableRuntime(inst.record.RuntimeDir, inst.facts):
+		inst.dirs.Runtime = inst.record.RuntimeDir
 	case manager != "" && manager != register.Systemd:
-		r.dirs = r.dirs.WithoutLogin(r.facts.UID)
+		inst.dirs = inst.dirs.WithoutLogin(inst.facts.UID)
 	}
 }
 

@@ -16,10 +16,11 @@ func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {
 		{"/data", "/run/user/77/fleet-agent-1", computed},
 		{"/data", "/tmp/fleet-agent-77-1", computed},
 	} {
-		r := &run{scope: place.User, facts: &ssh.Facts{UID: 7, RunUser: true}, dirs: place.Dirs{Data: "/data", Runtime: computed},
+		inst := &installation{scope: place.User, facts: &ssh.Facts{UID: 7, RunUser: true}, dirs: place.Dirs{Data: "/data", Runtime: computed},
 			record: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
-		if r.settleRuntime(); r.dirs.Runtime != x.want {
-			t.Errorf("%+v: got %s", x, r.dirs.Runtime)
+		inst.settleRuntime()
+		if inst.dirs.Runtime != x.want {
+			t.Errorf("%+v: got %s", x, inst.dirs.Runtime)
 		}
 	}
 }

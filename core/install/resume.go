@@ -11,7 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/ssh"
 )
 
@@ -30,31 +32,41 @@ const (
 	aliveWithin = 5 * time.Second
 )
 
-// sendResuming uploads the archive f. If the connection is lost, it reconnects and resumes the upload.
-func (r *run) sendResuming(ctx context.Context, f *os.File, size int64) (how string, err error) {
-	lock, _, lockErr := r.remote.ReadFile(ctx, path.Join(r.dirs.Data, "install.lock"), 0)
-	how, err = r.conn.Upload(ctx, r.archivePath(), f, size, func(sent int64) { r.Sent(sent, size) })
-	// Do not resume if the caller owns the connection, or if the lock file cannot be read. A Tryout has no lock file.
-	if r.borrowed || lockErr != nil {
+// sendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
+func (c *ownedSSH) sendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
+	f, err := os.Open(art.Path)
+	if err != nil {
+		return "", fmt.Errorf("cannot open artifact: %w", err)
+	}
+	defer f.Close()
+	to := archivePath(data, art)
+	size := art.Manifest.Archive.Size
+	holder, lockErr := c.RunOK(ctx, ssh.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
+	how, err = c.upload(ctx, to, f, size)
+	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a Tryout has no lock file
 		return how, err
 	}
 	var best int64
-	for n, stalls := 2, 0; err != nil && ctx.Err() == nil && !r.conn.CheckAlive(aliveWithin); n++ {
+	stalls := 0
+	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveWithin); n++ {
 		if stalls == maxStalls {
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress in %d attempts, each on a new connection: %w", maxStalls, err)
 		}
-		r.Notice("upload: the connection was lost; connecting again")
-		if lock, err = r.reconnect(ctx, lock); err != nil {
+		c.env.Notice("upload: the connection was lost; connecting again")
+		if holder, err = c.reconnect(ctx, data, holder); err != nil {
 			return "", fmt.Errorf("cannot continue the upload after a lost connection: %w", err)
 		}
 		var kept int64
-		if kept, err = r.keepBlocks(ctx, f, size); err == nil && kept < size {
-			rest := io.TeeReader(io.NewSectionReader(f, kept, size-kept), &meter{kept, size, r.Sent})
-			_, err = r.conn.RunOK(ctx, ssh.Script{Args: []string{r.archivePath()}, Stdin: rest, StdinSize: size - kept,
+		kept, err = c.keepBlocks(ctx, to, f, size)
+		if err == nil && kept < size {
+			rest := io.TeeReader(io.NewSectionReader(f, kept, size-kept), &meter{kept, size, c.env.Sent})
+			_, err = c.RunOK(ctx, ssh.Script{Args: []string{to}, Stdin: rest, StdinSize: size - kept,
 				Timeout: stepTimeout, Body: `cat >> "$1" || { rm -f "$1"; exit 1; }`})
 		}
-		if stalls++; kept > best {
-			best, stalls = kept, 0
+		stalls++
+		if kept > best {
+			best = kept
+			stalls = 0
 		}
 		how = fmt.Sprintf("%d connections", n)
 	}
@@ -79,18 +91,18 @@ const relockScript = `
 [ "$(cat "$1/install.lock")" = "$2" ] || exit 90
 rm -f "$1/install.lock"
 set -- "$1"
-(` + lockScript + `
+(` + lock.Script + `
 ) || exit
 cat "$1/install.lock"`
 
-// reconnect replaces r.conn, and takes over the lock of the old connection. `lock` is the expected content of
-// the lock file, and the result is the new content.
-func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
-	r.conn.Close()
-	for end := time.Now().Add(redialFor); ; {
-		conn, err := r.Connect(ctx, r.o.Host, r.o.SSH, nil)
+// reconnect replaces the SSH connection, and takes over the lock of the old one. `holder` is the expected content
+// of the lock file, and the result is the new content.
+func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([]byte, error) {
+	c.Close()
+	end := time.Now().Add(redialFor)
+	for {
+		err := c.dial(ctx, nil)
 		if err == nil {
-			r.conn, r.remote = conn, r.remote.Over(conn)
 			break
 		}
 		if fault.Of(err).Exit != fault.Unreachable || time.Now().After(end) {
@@ -103,11 +115,11 @@ func (r *run) reconnect(ctx context.Context, lock []byte) ([]byte, error) {
 		}
 	}
 	// Run refuses a host whose key is not pinned (R2).
-	res, err := r.conn.Run(ctx, ssh.Script{Args: []string{r.dirs.Data, strings.TrimSpace(string(lock))}, Body: relockScript})
+	res, err := c.Run(ctx, ssh.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
 	if err != nil {
 		return nil, err
 	}
-	return res.Stdout, locked(strconv.Itoa(res.Exit))
+	return res.Stdout, lock.Outcome(res.Exit, res.Stderr)
 }
 
 // keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of blocks that
@@ -126,7 +138,7 @@ mv -f .incoming-kept "$1" && echo "$n"`
 
 // keepBlocks truncates the partial upload to the leading blocks that match the archive, and returns the new
 // length in bytes.
-func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, error) {
+func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *os.File, size int64) (int64, error) {
 	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
 	blocks := min(size/resumeBlock, maxBlocks)
@@ -137,7 +149,7 @@ func (r *run) keepBlocks(ctx context.Context, f *os.File, size int64) (int64, er
 		}
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
-	out, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.archivePath(), strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
+	out, err := c.RunOK(ctx, ssh.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
 	if err != nil {
 		return 0, err
 	}

@@ -19,28 +19,30 @@ import (
 // signers writes the machine's list of signer keys. The keys are sent over SSH, so that the plane cannot
 // influence them (R37). If the existing list has only other people's keys, the returned note says whether that
 // list was kept or replaced.
-func (r *run) signers(ctx context.Context) (note string, err error) {
-	file, keys := path.Join(r.dirs.Data, place.SignersFile), r.o.StatementSigners
+func (op *installer) signers(ctx context.Context) (note string, err error) {
+	file := path.Join(op.inst.dirs.Data, place.SignersFile)
+	keys := op.opts.StatementSigners
 	if len(keys) == 0 {
-		if r.PersonKey == "" {
+		if op.env.PersonKey == "" {
 			return "", nil
 		}
-		have, _, err := r.remote.ReadFile(ctx, file, sdk.MaxRead) // 1 MiB, the same limit that agentd uses for this file
+		have, _, err := op.inst.remote.ReadFile(ctx, file, sdk.MaxRead) // 1 MiB, the same limit that agentd uses for this file
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("cannot read the signers: %w", err)
 		}
-		if keys, note = newSigners(have, r.PersonKey, !r.secret.Empty()); keys == nil {
+		keys, note = newSigners(have, op.env.PersonKey, !op.secret.Empty())
+		if keys == nil {
 			return note, nil
 		}
 	}
 	// Keys that may sign only orders were authorized by the old signers, so remove these keys when the signers are
 	// replaced. Keep them if an already admitted machine is only getting the person's key as its first signer.
-	if len(r.o.StatementSigners) > 0 || !r.secret.Empty() {
-		if _, err := r.remote.WriteFile(ctx, path.Join(r.dirs.Data, place.OrderSignersFile), []byte("\n"), 0o600, false); err != nil {
+	if len(op.opts.StatementSigners) > 0 || !op.secret.Empty() {
+		if _, err := op.inst.remote.WriteFile(ctx, path.Join(op.inst.dirs.Data, place.OrderSignersFile), []byte("\n"), 0o600, false); err != nil {
 			return "", fmt.Errorf("cannot write the signers: %w", err)
 		}
 	}
-	if _, err := r.remote.WriteFile(ctx, file, keys, 0o600, false); err != nil {
+	if _, err := op.inst.remote.WriteFile(ctx, file, keys, 0o600, false); err != nil {
 		return "", fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return note, nil

@@ -18,12 +18,11 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/plugins/sdk"
 )
 
-// machineOnLoopback returns an installation run whose target machine is this computer. It connects
+// machineOnLoopback returns an install whose target machine is this computer. It connects
 // to a real SSH server on loopback.
-func machineOnLoopback(t *testing.T) *run {
+func machineOnLoopback(t *testing.T) *installer {
 	t.Helper()
 	s, err := loopback.Start(t.Context(), loopback.Options{SSHDConfig: "SetEnv HOME=" + t.TempDir() + "\n"})
 	if err != nil {
@@ -47,9 +46,9 @@ func machineOnLoopback(t *testing.T) *run {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &run{Env: &Env{}, conn: conn, facts: facts, remote: ssh.NewRemote(conn, facts), dirs: place.Dirs{Data: t.TempDir()}}
-	r.remote.Phase = sdk.PhaseChange
-	return r
+	env := &Env{}
+	inst := env.newInstallation(env.borrowSSH(conn, "box"), facts, place.User, place.Dirs{Data: t.TempDir()})
+	return &installer{env: env, inst: inst}
 }
 
 func authorized(t *testing.T, seed byte) (line, fingerprint string) {
@@ -62,13 +61,13 @@ func authorized(t *testing.T, seed byte) (line, fingerprint string) {
 }
 
 func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
-	r := machineOnLoopback(t)
+	op := machineOnLoopback(t)
 	own, _ := authorized(t, 'a')
 	other, fingerprint := authorized(t, 'b')
-	r.PersonKey = own
-	file := filepath.Join(r.dirs.Data, place.SignersFile)
+	op.env.PersonKey = own
+	file := filepath.Join(op.inst.dirs.Data, place.SignersFile)
 	long := strings.Repeat(other+"\n", 1000) // 80 KB
-	ordersOnly := filepath.Join(r.dirs.Data, place.OrderSignersFile)
+	ordersOnly := filepath.Join(op.inst.dirs.Data, place.OrderSignersFile)
 	for _, x := range []struct {
 		name, have string
 		admits     bool
@@ -91,11 +90,11 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 				t.Fatal(err)
 			}
 		}
-		r.secret = secret.Text{}
+		op.secret = secret.Text{}
 		if x.admits {
-			r.secret = secret.New("fm_")
+			op.secret = secret.New("fm_")
 		}
-		note, err := r.signers(t.Context())
+		note, err := op.signers(t.Context())
 		if got, _ := os.ReadFile(file); err != nil || note != x.note || string(got) != x.want {
 			t.Errorf("%s: %v, note %q, signers %q", x.name, err, note, got)
 		}

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,11 +39,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	if err != nil {
 		return doc, err
 	}
-	if scope == "" {
-		if scope = place.User; facts.UID == 0 {
-			scope = place.System
-		}
-	}
+	scope = cmp.Or(scope, defaultScope(facts))
 	h := ssh.NewRemote(conn, facts)
 	if conn.Pinned {
 		h.Phase = sdk.PhaseExamine

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -17,7 +18,6 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -25,7 +25,11 @@ import (
 // directories and its unit have a unique name, and its agentd has no credential and
 // contacts nobody. Clean removes everything.
 type Tryout struct {
-	r    *run
+	env      *Env
+	progress *progress
+	conn     *ownedSSH
+	inst     *installation
+
 	name string // has the form fleet-try-HEX
 	spec sdk.Spec
 
@@ -38,61 +42,56 @@ type Tryout struct {
 func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 	var nonce [4]byte
 	rand.Read(nonce[:])
-	t := &Tryout{name: "fleet-try-" + hex.EncodeToString(nonce[:])}
-	t.r = &run{Env: e, o: o, doc: &wire.Install{Steps: []wire.Step{}}}
-	for _, s := range []struct {
-		name string
-		do   func(context.Context) (bool, string, error)
-	}{
-		{"connect", t.r.connect}, {"host-key", t.r.hostKey}, {"platform", t.platform},
-	} {
-		if err := t.r.step(ctx, s.name, s.do); err != nil {
-			t.r.close()
-			return nil, err
-		}
+	t := &Tryout{
+		env:      e,
+		progress: e.newProgress(o.Host),
+		conn:     e.newOwnedSSH(o.Host, o.SSH),
+		name:     "fleet-try-" + hex.EncodeToString(nonce[:]),
+	}
+	contact := firstContact{t.conn, o.Confirm, t.progress.doc}
+	err := t.progress.steps(ctx, []namedStep{
+		{"connect", contact.connect},
+		{"host-key", contact.hostKey},
+		{"platform", func(ctx context.Context) (bool, string, error) { return t.platform(ctx, o.Scope) }},
+	})
+	if err != nil {
+		t.Close()
+		return nil, err
 	}
 	return t, nil
 }
 
 // Close ends the connection.
-func (t *Tryout) Close() { t.r.close() }
+func (t *Tryout) Close() { t.conn.close() }
 
 // Host returns the remote host on which the plugin is tested.
-func (t *Tryout) Host() *ssh.Remote { return t.r.remote }
+func (t *Tryout) Host() *ssh.Remote { return t.inst.remote }
 
-func (t *Tryout) platform(ctx context.Context) (bool, string, error) {
-	r := t.r
-	var err error
-	if r.facts, err = r.conn.Facts(ctx); err != nil {
-		return false, "", err
-	}
-	if err := r.facts.Supported(); err != nil {
-		return false, "", err
-	}
-	if r.scope = r.o.Scope; r.scope == "" {
-		if r.scope = place.User; r.facts.UID == 0 {
-			r.scope = place.System
-		}
-	}
-	if err := r.askSudo(ctx); err != nil {
-		return false, "", err
-	}
-	places, err := placesOf(ctx, r.conn, r.facts, "")
+func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, error) {
+	facts, err := t.conn.Facts(ctx)
 	if err != nil {
 		return false, "", err
 	}
-	r.remote = ssh.NewRemote(r.conn, r.facts)
-	r.remote.Phase, r.remote.Scope, r.remote.DataDir = sdk.PhaseChange, sdk.Scope(r.scope), places.dirs[r.scope].Data
-	r.remote.Notice = func(m string) { r.Notice("%s", m) }
-	r.dirs = t.places()
-	return false, fmt.Sprintf("%s, %s scope", r.facts, r.scope), nil
+	if err := facts.Supported(); err != nil {
+		return false, "", err
+	}
+	scope = cmp.Or(scope, defaultScope(facts))
+	if err := askSudo(ctx, t.conn, facts, scope); err != nil {
+		return false, "", err
+	}
+	places, err := placesOf(ctx, t.conn.Conn, facts, "")
+	if err != nil {
+		return false, "", err
+	}
+	t.inst = t.env.newInstallation(t.conn, facts, scope, t.places(facts, scope))
+	t.inst.remote.DataDir = places.dirs[scope].Data // a plugin sees the data directory of a real installation
+	return false, fmt.Sprintf("%s, %s scope", facts, scope), nil
 }
 
 // places returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
-func (t *Tryout) places() place.Dirs {
-	f := t.r.facts
-	if t.r.scope == place.System {
+func (t *Tryout) places(f *ssh.Facts, scope string) place.Dirs {
+	if scope == place.System {
 		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
 	}
 	d := place.Dirs{Data: path.Join(f.Home, "."+t.name), Runtime: "/tmp/" + t.name}
@@ -104,45 +103,45 @@ func (t *Tryout) places() place.Dirs {
 
 // Prepare creates the directories, uploads agentd, and returns the service to test.
 func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
-	r := t.r
-	if err := checkPlatform(r.facts, r.scope); err != nil {
+	inst := t.inst
+	if err := checkPlatform(inst.facts, inst.scope); err != nil {
 		return sdk.Spec{}, err
 	}
-	var err error
-	if r.art, err = r.Artifact(r.facts.GOOS, r.facts.GOARCH); err != nil {
+	art, err := t.env.Artifact(inst.facts.GOOS, inst.facts.GOARCH)
+	if err != nil {
 		return sdk.Spec{}, err
 	}
-	if err := r.makeDataDir(ctx); err != nil {
+	if err := inst.makeDataDir(ctx); err != nil {
 		return sdk.Spec{}, err
 	}
-	if r.scope == place.User {
-		if _, err := r.conn.RunOK(ctx, ssh.Script{Args: []string{r.dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
+	if inst.scope == place.User {
+		if _, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{inst.dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
 	}
-	err = r.step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
-		how, err := r.send(ctx)
+	err = t.progress.step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
+		how, err := inst.send(ctx, art)
 		if err != nil {
 			return false, "", err
 		}
-		if err := r.unpack(ctx); err != nil {
+		if err := inst.unpack(ctx, art); err != nil {
 			return false, "", err
 		}
-		return false, how, setCurrent(ctx, r.remote, r.dirs.Data, r.art.ID)
+		return false, how, inst.setCurrent(ctx, art.ID)
 	})
 	if err != nil {
 		return sdk.Spec{}, err
 	}
-	t.spec = register.Spec(r.dirs, r.scope, r.facts.User)
+	t.spec = register.Spec(inst.dirs, inst.scope, inst.facts.User)
 	t.spec.Name = t.name
-	return t.spec, register.MakeLogDir(ctx, r.remote, t.spec)
+	return t.spec, register.MakeLogDir(ctx, inst.remote, t.spec)
 }
 
 // Write installs the plugin's service files on the machine, and records them so that Clean can remove them.
 func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
-		root := f.Owner == "root" && t.r.facts.UID != 0
-		b, err := t.r.conn.RunOK(ctx, ssh.Script{Args: []string{f.Path},
+		root := f.Owner == "root" && t.inst.facts.UID != 0
+		b, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{f.Path},
 			Body: `d=$(dirname "$1"); until [ -d "$d" ]; do printf '%s\n' "$d"; d=$(dirname "$d"); done`})
 		if err != nil {
 			return err
@@ -151,7 +150,7 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 			t.dirs = append(t.dirs, strings.TrimSuffix(d, "\n"))
 		}
 		t.written = append(t.written, f)
-		if _, err := t.r.remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
+		if _, err := t.inst.remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
 			return err
 		}
 	}
@@ -161,7 +160,7 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 // Remove removes the files that the plugin rendered.
 func (t *Tryout) Remove(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
-		if err := t.r.remote.Remove(ctx, f.Owner == "root" && t.r.facts.UID != 0, f.Path); err != nil {
+		if err := t.inst.remote.Remove(ctx, f.Owner == "root" && t.inst.facts.UID != 0, f.Path); err != nil {
 			return err
 		}
 	}
@@ -174,7 +173,7 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	if on {
 		body = `umask 077; : > "$1"`
 	}
-	_, err := t.r.conn.RunOK(ctx, ssh.Script{Args: []string{t.spec.Latch}, Body: body})
+	_, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{t.spec.Latch}, Body: body})
 	return err
 }
 
@@ -189,8 +188,8 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	}
 	// Pass the name on standard input. The script searches the process list for this name, and would match
 	// itself if the name were an argument.
-	out, err := t.r.remote.RunOK(ctx, t.r.scope == place.System, ssh.Script{
-		Args:  append([]string{t.r.dirs.Data, t.r.dirs.Runtime}, t.dirs...),
+	out, err := t.inst.remote.RunOK(ctx, t.inst.scope == place.System, ssh.Script{
+		Args:  append([]string{t.inst.dirs.Data, t.inst.dirs.Runtime}, t.dirs...),
 		Input: []byte(t.name + "\n"),
 		Body: `
 read -r name
@@ -208,7 +207,7 @@ for d; do rmdir -- "$d" 2>/dev/null; done
 true`})
 	switch {
 	case err != nil:
-		return fmt.Errorf("cannot remove %s on the machine: %w", t.r.dirs.Data, err)
+		return fmt.Errorf("cannot remove %s on the machine: %w", t.inst.dirs.Data, err)
 	case len(out) > 0:
 		return fmt.Errorf("these processes were still running and had to be killed: %s", strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
 	}
@@ -218,11 +217,11 @@ true`})
 // Reach tests a transport plugin. It opens two SSH connections to the machine through dial(), and sends data
 // over both at the same time.
 func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, target sdk.Target) (net.Conn, error)) error {
-	over := t.r.Connector
+	over := t.env.Connector
 	over.Transport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }
 	var conns [2]*ssh.Conn
 	for i := range conns {
-		c, err := over.Connect(ctx, t.r.o.Host, t.r.o.SSH, nil)
+		c, err := over.Connect(ctx, t.conn.dest.host, t.conn.dest.flags, nil)
 		if err != nil {
 			return err
 		}

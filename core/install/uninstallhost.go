@@ -4,84 +4,118 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
 )
+
+// hostUninstaller is one uninstall at an SSH destination in progress.
+type hostUninstaller struct {
+	env   *Env
+	conn  *ownedSSH
+	scope string // the only scope to search, or ""
+
+	// Set by "find".
+	inst  *installation
+	was   admission
+	stays string // why the machine record is not deleted, or ""
+}
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
 // so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and Scope.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
-	r := &run{Env: e, removes: true, o: o, doc: &wire.Install{Schema: wire.SchemaInstall, Host: o.Host, Steps: []wire.Step{}}}
-	defer r.close()
-	var was admission
-	var stays string
-	find := func(ctx context.Context) (_ bool, _ string, err error) {
-		if err = r.find(ctx); err == nil {
-			was, err = r.readAdmission(ctx)
-		}
-		if err == nil {
-			stays = r.whyRecordStays(ctx, was)
-		}
-		return false, r.dirs.Data, err
+	p := e.newProgress(o.Host)
+	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope}
+	defer op.close()
+	contact := firstContact{op.conn, o.Confirm, p.doc}
+	return p.doc, p.steps(ctx, []namedStep{
+		{"connect", contact.connect},
+		{"host-key", contact.hostKey},
+		{"find", op.find},
+		{"work", op.work},
+		{"service", op.service},
+		{"delete", op.deleteRecord},
+		{"files", op.files},
+	})
+}
+
+func (op *hostUninstaller) close() {
+	if op.inst != nil {
+		op.inst.stopManager()
 	}
-	work := func(ctx context.Context) (bool, string, error) {
-		if e.AcceptLostWork {
-			return true, "", nil
-		}
-		err := r.requireNoWork(ctx, was.machine)
-		if f := fault.Of(err); f != nil && f.Code == "work_left" {
-			err = f.WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", r.dirs.Data)
-		}
+	op.conn.close()
+}
+
+func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
+	host, err := op.env.newSearch(ctx, op.conn, operator.Link{})
+	if err != nil {
 		return false, "", err
 	}
-	remove := func(ctx context.Context) (bool, string, error) {
-		if stays != "" {
-			return true, "no record was deleted: " + stays, nil
-		}
-		_, err := e.Plane.Delete(ctx, was.machine)
-		if err != nil && !unknownAtPlane(err) {
-			return true, "cannot delete " + was.machine + " at the plane: " + err.Error(), ctx.Err()
-		}
-		_, linkErr := e.Links.RemoveLink(ctx, was.machine)
-		if err != nil {
-			return true, "already deleted", linkErr
-		}
-		return false, was.machine, linkErr
+	if op.inst, _, err = openToRemove(ctx, host, op.scope); err != nil {
+		return false, "", err
 	}
-	for _, s := range []struct {
-		name string
-		do   func(context.Context) (bool, string, error)
-	}{
-		{"connect", r.connect}, {"host-key", r.hostKey}, {"find", find}, {"work", work},
-		{"service", r.unregister}, {"delete", remove}, {"files", r.removeFiles},
-	} {
-		if err := r.step(ctx, s.name, s.do); err != nil {
-			return r.doc, err
-		}
+	if op.was, err = op.inst.readAdmission(ctx); err != nil {
+		return false, "", err
 	}
-	return r.doc, nil
+	op.stays = op.whyRecordStays(ctx, op.was)
+	return false, op.inst.dirs.Data, nil
+}
+
+func (op *hostUninstaller) work(ctx context.Context) (bool, string, error) {
+	if op.env.AcceptLostWork {
+		return true, "", nil
+	}
+	err := op.inst.requireNoWork(ctx, op.was.machine, "")
+	if hasCode(err, "work_left") {
+		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", op.inst.dirs.Data)
+	}
+	return false, "", err
+}
+
+func (op *hostUninstaller) service(ctx context.Context) (bool, string, error) {
+	return op.inst.unregister(ctx)
+}
+
+func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
+	if op.stays != "" {
+		return true, "no record was deleted: " + op.stays, nil
+	}
+	machine := op.was.machine
+	_, err := op.env.Plane.Delete(ctx, machine)
+	if err != nil && !unknownAtPlane(err) {
+		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
+	}
+	_, linkErr := op.env.Links.RemoveLink(ctx, machine)
+	if err != nil {
+		return true, "already deleted", linkErr
+	}
+	return false, machine, linkErr
+}
+
+func (op *hostUninstaller) files(ctx context.Context) (bool, string, error) {
+	return op.inst.removeFiles(ctx)
 }
 
 // whyRecordStays returns the reason to keep the machine record, or "" if the record should be deleted.
 // Deleting needs care, because the machine ID comes only from the host's files, and the host may be a clone of
 // a machine that is still in use.
-func (r *run) whyRecordStays(ctx context.Context, was admission) string {
+func (op *hostUninstaller) whyRecordStays(ctx context.Context, was admission) string {
 	if was.machine == "" {
 		return "the agent has no credential"
 	}
 	later := "; if " + was.plane + " still lists the machine, run: fleet delete " + was.machine
-	if r.Plane == nil {
+	if op.env.Plane == nil {
 		return "you are not logged in" + later
 	}
-	row, err := r.Plane.Machine(ctx, was.machine)
+	row, err := op.env.Plane.Machine(ctx, was.machine)
 	switch {
-	case unknownAtPlane(err) && was.plane == r.PlaneURL:
+	case unknownAtPlane(err) && was.plane == op.env.PlaneURL:
 		return ""
 	case unknownAtPlane(err):
 		return "the machine belongs to another plane" + later
 	case err != nil:
 		return err.Error() + later
 	}
-	id, _, err := r.askAgent(ctx)
+	id, _, err := op.inst.askAgent(ctx)
 	checks := err == nil && id.Row != nil && id.Row.Fresh
 	if row.CloneSuspected || Running(row) && !checks {
 		return "a copy of this machine seems to run on another host; if there is no such copy, run: fleet delete " + was.machine

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
-	"os"
 	"path"
 
 	"fleet.example/fleet/core/artifact"
@@ -62,104 +61,48 @@ check_links "$@" && check_sums || exit 92`})
 	return res.Exit == 0, nil
 }
 
-func (r *run) upload(ctx context.Context) (bool, string, error) {
-	r.doc.Artifact = &wire.InstallArtifact{Version: r.art.Manifest.Version, SHA256: r.art.ID}
-	ok, err := intact(ctx, r.remote, r.dirs.Data, r.art)
+// upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
+// describes the artifact in the result document.
+func (inst *installation) upload(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
+	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
+	ok, err := intact(ctx, inst.remote, inst.dirs.Data, art)
 	if err != nil {
 		return false, "", err
 	}
 	if ok {
 		return true, "already on the machine", nil
 	}
-	how, err := r.send(ctx)
+	how, err := inst.send(ctx, art)
 	if err != nil {
 		return false, "", err
 	}
-	r.doc.Artifact.Sent = true
-	return false, fmt.Sprintf("%.1f MiB by %s", float64(r.art.Manifest.Archive.Size)/(1<<20), how), nil
+	doc.Artifact.Sent = true
+	return false, fmt.Sprintf("%.1f MiB by %s", float64(art.Manifest.Archive.Size)/(1<<20), how), nil
 }
 
 // archivePath returns the temporary path of the archive.
-func (r *run) archivePath() string {
-	return path.Join(r.dirs.Data, "versions", ".incoming-"+r.art.ID[:16]+".tar.gz")
+func archivePath(data string, art *artifact.Artifact) string {
+	return path.Join(data, "versions", ".incoming-"+art.ID[:16]+".tar.gz")
 }
 
-func (r *run) send(ctx context.Context) (how string, err error) {
-	_, err = r.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Join(r.dirs.Data, "versions")},
+// send removes what earlier uploads have left, and sends the archive.
+func (inst *installation) send(ctx context.Context, art *artifact.Artifact) (how string, err error) {
+	_, err = inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Join(inst.dirs.Data, "versions")},
 		Body: `umask 077; mkdir -p "$1" && rm -rf "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
 	}
-	if r.conn == nil {
-		return "copy", r.copyArchive(ctx)
-	}
-	f, err := os.Open(r.art.Path)
-	if err != nil {
-		return "", fmt.Errorf("cannot open artifact: %w", err)
-	}
-	defer f.Close()
-	return r.sendResuming(ctx, f, r.art.Manifest.Archive.Size)
+	return inst.conn.sendArchive(ctx, inst.dirs.Data, art)
 }
 
-// verify unpacks the archive, and has the machine hash every file before the directory gets its final name
-// (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
-func (r *run) verify(ctx context.Context) (bool, string, error) {
-	if r.doc.Artifact.Sent {
-		if err := r.unpack(ctx); err != nil {
-			return false, "", err
-		}
-	}
-	if r.found.current == r.art.ID {
-		return !r.doc.Artifact.Sent, "", nil
-	}
-	if r.found.current != "" {
-		err := r.requireIdle(ctx)
-		if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred {
-			return true, r.keepFormer(f), nil
-		}
-		r.trial = err == nil && !r.found.latched
-	}
-	r.former = r.found.current
-	if !r.trial {
-		if err := setCurrent(ctx, r.remote, r.dirs.Data, r.art.ID); err != nil {
-			return false, "", err
-		}
-	}
-	return false, "signed by " + r.art.SignedBy, nil
-}
-
-// keepFormer keeps the former version running, and returns a message that tells the
-// person why.
-func (r *run) keepFormer(why *fault.Error) string {
-	r.version, r.former, r.trial = r.found.current, "", false
-	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, r.art.Manifest.Version)
-}
-
-// prune removes all versions except the current and the previous one. It removes
-// nothing while sessions run, because a session host needs its version directory.
-func (r *run) prune(ctx context.Context) {
-	if st, err := r.status(ctx, nil); err != nil || st.Sessions > 0 {
-		return
-	}
-	_, err := r.remote.RunOK(ctx, false, ssh.Script{Args: []string{r.dirs.Data}, Body: `
-cd "$1/versions" || exit 1
-c=$(readlink ../current) && [ -n "$c" ] || exit 1
-p=$(readlink ../previous)
-for v in *; do
-  [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || rm -rf -- "$v" || exit 1
-done`})
-	if err != nil {
-		r.Notef("cannot remove old versions on the machine: %v", err)
-	}
-}
-
-func (r *run) unpack(ctx context.Context) error {
+// unpack unpacks the archive, and has the machine hash every file before the directory gets its final name (R3).
+func (inst *installation) unpack(ctx context.Context, art *artifact.Artifact) error {
 	var nonce [6]byte
 	rand.Read(nonce[:])
-	res, err := r.remote.Script(ctx, ssh.Script{
-		Args: append([]string{path.Join(r.dirs.Data, "versions"), r.art.ID, r.archivePath(), hex.EncodeToString(nonce[:]), r.art.Manifest.Archive.SHA256},
-			links(r.art.Manifest)...),
-		Input: []byte(r.art.Manifest.Sums()),
+	res, err := inst.remote.Script(ctx, ssh.Script{
+		Args: append([]string{path.Join(inst.dirs.Data, "versions"), art.ID, archivePath(inst.dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
+			links(art.Manifest)...),
+		Input: []byte(art.Manifest.Sums()),
 		Body: hashing + `
 umask 022
 u=$1/.unpack-$4
@@ -193,52 +136,15 @@ flush "$d"`})
 	if res.Exit != 0 {
 		return fmt.Errorf("cannot unpack the artifact on the machine: %w", res.Err())
 	}
-	dir := artifact.VersionDir(r.dirs.Data, r.art.ID)
-	for name, b := range map[string][]byte{artifact.SignatureFile: r.art.Signature, artifact.ManifestFile: r.art.Bytes} {
-		if _, err := r.remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
+	dir := artifact.VersionDir(inst.dirs.Data, art.ID)
+	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.Bytes} {
+		if _, err := inst.remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
 			return err
 		}
 	}
-	if len(r.Signers) == 0 {
+	if len(inst.env.Signers) == 0 {
 		return nil
 	}
-	_, err = r.remote.WriteFile(ctx, path.Join(r.dirs.Data, "artifact-signers"), r.Signers.Format(), 0o600, false)
+	_, err = inst.remote.WriteFile(ctx, path.Join(inst.dirs.Data, "artifact-signers"), inst.env.Signers.Format(), 0o600, false)
 	return err
-}
-
-// swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
-const swapping = flushing + `
-swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
-`
-
-// setCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
-// target.
-func setCurrent(ctx context.Context, h *ssh.Remote, dataDir, id string) error {
-	_, err := h.RunOK(ctx, false, ssh.Script{Args: []string{dataDir, id}, Body: swapping + `
-set -e
-cd "$1"
-[ -x "versions/$2/agentd" ]
-if [ -L current ]; then
-  old=$(readlink current)
-  [ "$old" = "versions/$2" ] && exit 0
-  swap "$old" previous
-fi
-swap "versions/$2" current
-flush .`})
-	if err != nil {
-		return fmt.Errorf("cannot switch to version %.12s on the machine: %w", id, err)
-	}
-	return nil
-}
-
-// setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
-func setPrevious(ctx context.Context, h *ssh.Remote, dataDir, id string) error {
-	_, err := h.RunOK(ctx, false, ssh.Script{Args: []string{dataDir, id}, Body: swapping + `
-set -e
-cd "$1"
-if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi`})
-	if err != nil {
-		return fmt.Errorf("cannot set the previous version on the machine: %w", err)
-	}
-	return nil
 }

@@ -32,13 +32,6 @@ func NewRemote(conn Runner, facts *Facts) *Remote {
 	return &Remote{conn: conn, facts: facts, Phase: sdk.PhaseUnconfirmed}
 }
 
-// Over returns a copy of h that uses another connection to the same machine.
-func (h *Remote) Over(conn Runner) *Remote {
-	c := *h
-	c.conn = conn
-	return &c
-}
-
 // For returns a copy of h for the plugin that d describes.
 func (h *Remote) For(d sdk.Description) *Remote {
 	c := *h

@@ -80,7 +80,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	if err != nil {
 		e := fault.Of(err)
-		out.Exit, out.Code, out.Msg, out.Hint = e.Exit, e.Code, e.Msg, e.Hint
+		out = outcome{Doc: out.Doc, Exit: e.Exit, Code: e.Code, Msg: e.Msg, Hint: e.Hint}
 	}
 	if json.NewEncoder(stdout).Encode(out) != nil {
 		return fault.Failure

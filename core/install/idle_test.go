@@ -9,9 +9,16 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
 )
+
+// toAgent is a connection that reaches only an agent.
+type toAgent struct {
+	connection
+	agent Agent
+}
+
+func (c toAgent) openAgent(context.Context, place.Dirs) (Agent, error) { return c.agent, nil }
 
 // busy is an agent with sessions or workspaces.
 type busy struct {
@@ -52,8 +59,8 @@ func TestUpdateWaitsForHostOfEndedSession(t *testing.T) { // R4
 	}{{wire.SessionExited, time.Second, true}, {wire.SessionExited, time.Hour, false}, {wire.SessionRunning, time.Second, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			a := oneSession{state: c.state, hostEnds: time.Now().Add(c.hostLives)}
-			r := &run{Env: &Env{Open: func(context.Context, *ssh.Conn, place.Dirs) (Agent, error) { return a, nil }}}
-			if err := r.requireIdle(t.Context()); (err == nil) != c.idle {
+			inst := &installation{conn: toAgent{agent: a}}
+			if err := inst.requireIdle(t.Context()); (err == nil) != c.idle {
 				t.Errorf("%+v: got %v", c, err)
 			}
 		})
@@ -64,12 +71,15 @@ func TestUpdateWaitsForHostOfEndedSession(t *testing.T) { // R4
 // running version while sessions or workspaces are in use.
 func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
-		open := func(context.Context, *ssh.Conn, place.Dirs) (Agent, error) { return busy{status: status}, nil }
-		r := &run{Env: &Env{Open: open}, doc: &wire.Install{Artifact: &wire.InstallArtifact{}}, version: "new",
-			art: &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}}, found: found{current: "old"}}
-		skipped, detail, err := r.verify(t.Context())
-		if !skipped || err != nil || r.version != "old" || r.trial || r.former != "" || !strings.Contains(detail, what) {
-			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, r.version)
+		op := &installer{
+			progress: &progress{doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},
+			inst:     &installation{conn: toAgent{agent: busy{status: status}}, found: found{current: "old"}},
+			art:      &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
+			version:  "new",
+		}
+		skipped, detail, err := op.verify(t.Context())
+		if !skipped || err != nil || op.version != "old" || op.trial || op.former != "" || !strings.Contains(detail, what) {
+			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.version)
 		}
 	}
 }

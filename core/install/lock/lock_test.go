@@ -1,4 +1,4 @@
-package install
+package lock
 
 import (
 	"bufio"
@@ -17,7 +17,7 @@ import (
 // lockAs runs the lock script in a new shell and returns its exit status.
 func lockAs(t *testing.T, dir string) int {
 	t.Helper()
-	out, err := exec.Command("sh", "-c", lockScript, "sh", dir).CombinedOutput()
+	out, err := exec.Command("sh", "-c", Script, "sh", dir).CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return exit.ExitCode()
 	}
@@ -29,7 +29,7 @@ func lockAs(t *testing.T, dir string) int {
 
 func TestLockIsHeldWhileShellLives(t *testing.T) {
 	dir := t.TempDir()
-	shell := exec.Command("sh", "-c", "("+lockScript+"\n); echo $?; read -r end", "sh", dir)
+	shell := exec.Command("sh", "-c", "("+Script+"\n); echo $?; read -r end", "sh", dir)
 	stdin, err := shell.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestOneShellTakesLockOfDeadShell(t *testing.T) { // R6
 		}
 		var said []*bufio.Reader
 		for range 4 {
-			shell := exec.Command("sh", "-c", "("+lockScript+"\n); echo $?; read -r end", "sh", dir)
+			shell := exec.Command("sh", "-c", "("+Script+"\n); echo $?; read -r end", "sh", dir)
 			stdin, err := shell.StdinPipe()
 			if err != nil {
 				t.Fatal(err)

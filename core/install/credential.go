@@ -1,0 +1,91 @@
+package install
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+)
+
+// credentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.
+// The order matters, because agentd tests the proxy by connecting to the plane, whose URL and trust roots
+// arrive with the credential.
+func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, error) {
+	skipped, note, err := op.credential(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	args, in := op.opts.Proxy.Command()
+	script := ssh.Script{Args: append([]string{op.inst.dirs.Data, op.version}, args...), Body: `
+data=$1 version=$2
+shift 2
+exec "$data/versions/$version/agentd" "$@" --data "$data"`}
+	res, err := op.inst.remote.Script(ctx, withSecret(script, in))
+	switch {
+	case err != nil:
+		return false, "", err
+	case res.Exit == 0:
+		return skipped && in == nil, strings.Trim(note+"; "+string(res.Stdout), "; \n"), nil
+	case in == nil: // no proxy was requested, so ignore the failure; older agents lack this command
+		return skipped, note, nil
+	case res.Exit == fault.Usage:
+		return false, "", fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old to store a proxy", op.opts.Host).
+			WithHint("fleet update %s", op.inst.machine)
+	}
+	return false, "", agentdError(res)
+}
+
+// credential sends the secret to agentd on the standard input of SSH (R1).
+func (op *installer) credential(ctx context.Context) (bool, string, error) {
+	note, err := op.signers(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	more, err := op.keepLogin(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	note = strings.Trim(note+"; "+more, "; ")
+	if op.secret.Empty() {
+		return true, strings.TrimSuffix("the machine has a working credential; "+note, "; "), nil
+	}
+	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.machine,
+		Generation: op.admitted.Generation, Secret: op.secret.Reveal(),
+		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admitted.Gate})
+	if err != nil {
+		return false, "", err
+	}
+	_, err = op.inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{op.inst.dirs.Data, op.version, fmt.Sprint(op.opts.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
+		Body: `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`})
+	clear(doc)
+	if err != nil {
+		return false, "", fmt.Errorf("cannot write the credential: %w", err)
+	}
+	op.inst.newCredential = true
+	return false, note, nil
+}
+
+// keepLogin saves this SSH login's environment, umask and resource limits, so that orders run with the same
+// settings. The agent works without these settings, so a failure on the machine produces a note instead of an
+// error.
+func (op *installer) keepLogin(ctx context.Context) (note string, err error) {
+	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version}, Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`})
+	if err != nil || res.LoginErr() == nil {
+		return "", err
+	}
+	return "cannot save the environment variables of this SSH login, so orders will not get them: " + res.LoginErr().Error(), nil
+}
+
+// withSecret passes a secret to a script on standard input, so that it does not appear in the process
+// list.
+func withSecret(s ssh.Script, in []byte) ssh.Script {
+	if len(in) > 0 {
+		s.Stdin, s.StdinSize = bytes.NewReader(in), int64(len(in))
+	}
+	return s
+}

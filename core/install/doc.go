@@ -1,0 +1,36 @@
+// Package install installs agentd on a machine over SSH and admits the machine to the
+// plane. It has ten steps: connect, host-key, platform, admit, upload, verify,
+// credential, service, first-check, match.
+//
+// An install can be interrupted anywhere and run again (R6). This always ends in a
+// correct state, for these reasons:
+//
+//   - Every step looks for its own result, on the machine or on the plane. The installer does
+//     not store its progress. It skips a finished step because the result of the step exists.
+//   - The installation ID, the version directory, the credential and the service files are
+//     complete before a rename or a hard link gives them their final names.
+//   - The installation ID is created once, with a hard link, which cannot replace an existing file, so two
+//     installers use the same ID. The plane has at most one machine record per installation ID, so they also
+//     get the same machine.
+//   - The installer creates the secret and sends its digest to the plane first. If the secret
+//     is then lost before it reaches the machine, the credential has never worked, and the next
+//     install replaces it. If the secret arrived and worked, the plane answers `living`, and
+//     the credential step is skipped.
+//   - A lock prevents two installers from working on one machine at the same time. The lock
+//     belongs to a shell on the machine that ends with the SSH connection. When this shell has
+//     ended, the lock is free.
+//
+// The secret is sent only on the standard input of SSH (R1).
+//
+// The state of a command has three parts. Each part knows only those before it:
+//
+//   - A connection reaches the machine: over SSH, over an SSH connection that the caller owns, or on the
+//     machine itself (see Local). It decides who holds the lock and how an archive travels.
+//   - An installation is one data directory on that machine, with its versions, its service and its agent.
+//   - An operation is what the person asked for. Each has a file of its name: install.go, update.go,
+//     rollback.go, uninstall.go. It calls the methods of the installation in order, and records its steps
+//     in a progress.
+//
+// The package knows nothing about command lines and terminals, or about how plugins are
+// found and started. Env provides these.
+package install

@@ -1,0 +1,92 @@
+package install
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
+)
+
+// Plane is the part of the plane's API that an install needs.
+type Plane interface {
+	Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error)
+	Machine(ctx context.Context, id string) (wire.Machine, error)
+	Delete(ctx context.Context, id string) (wire.DeleteAnswer, error)
+}
+
+// EnrollingPlane is the Plane used when the person who installs is not logged in. Its Admit method blocks
+// until someone who is logged in approves the machine. Call Introduce first, to set the machine details that
+// the approver will see.
+type EnrollingPlane interface {
+	Plane
+	Introduce(r wire.EnrollReport)
+}
+
+// Env holds the package's dependencies.
+type Env struct {
+	Plane Plane
+	// Whoami asks the plane who is logged in. Only Uninstall needs it.
+	Whoami func(ctx context.Context) (wire.Whoami, error)
+	// Links, PlaneURL and RootsPEM describe the plane that the person is logged in to.
+	Links    *operator.Plane
+	PlaneURL string
+	RootsPEM string
+	// PersonKey is the person's login key in authorized_keys format. It may be empty.
+	PersonKey string
+
+	ssh.Connector
+
+	// Managers returns the names of the service-manager plugins for a platform. Launch starts such
+	// a plugin, and can be called from several goroutines.
+	Managers func(goos, goarch string) []string
+	Launch   func(ctx context.Context, name string) (register.Manager, error)
+
+	Artifact func(goos, goarch string) (*artifact.Artifact, error)
+	Signers  artifact.Signers
+
+	// Open connects to agentd on a machine.
+	Open OpenAgent
+
+	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
+	AcceptLostWork bool
+
+	// Agree prints the given lines, the last of which is a yes/no question, and returns the person's answer.
+	// If Agree is nil, Options.Replace takes effect without confirmation.
+	Agree func(ctx context.Context, lines ...string) (bool, error)
+
+	// Report is called after every step. Notice is called with a message when the install
+	// starts to wait for something. Sent is called with the progress of an upload, in
+	// bytes.
+	Report func(wire.Step)
+	Notice func(format string, args ...any)
+	Sent   func(sent, size int64)
+}
+
+// Options are the options of one install.
+type Options struct {
+	Host    string
+	SSH     sshconfig.Flags
+	Name    string
+	Labels  map[string]string
+	Scope   string // user | system | "" to choose automatically
+	Manager string // a plugin's name, or "auto"
+	Confirm ssh.Confirmation
+	// CallerRenames means that the caller will apply Name and Labels itself if the machine is already
+	// admitted.
+	CallerRenames bool
+	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
+	// machine's current signers. If it is empty, newSigners chooses the default.
+	StatementSigners []byte
+	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
+	// current setting.
+	Listen string
+	// Proxy says how the machine reaches the plane.
+	Proxy proxy.Choice
+	// Replace allows moving a machine from another plane to this one.
+	Replace bool
+}

@@ -1,0 +1,172 @@
+package install
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
+)
+
+// linked is the installation of a machine that has a link. All operations on such a machine begin with its steps
+// "connect" and "match".
+type linked struct {
+	env      *Env
+	link     operator.Link
+	progress *progress
+	inst     *installation // nil until the step "connect" has found it
+}
+
+// opener finds the installation on a connected host, and prepares it for an operation.
+type opener func(ctx context.Context, host *search) (*installation, error)
+
+// openToChange is the opener that locks the installation.
+func openToChange(ctx context.Context, host *search) (*installation, error) {
+	inst, err := host.existing(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := inst.lockAndRead(ctx); err != nil {
+		return nil, err
+	}
+	inst.settleRuntime()
+	return inst, inst.claim(ctx)
+}
+
+// openToRead is the opener that takes no lock, and so works even on a full disk.
+func openToRead(ctx context.Context, host *search) (*installation, error) {
+	inst, err := host.existing(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := inst.read(ctx); err != nil {
+		return nil, err
+	}
+	inst.settleRuntime()
+	return inst, nil
+}
+
+func (e *Env) newLinked(l operator.Link) *linked {
+	return &linked{env: e, link: l, progress: e.newProgress(l.Host)}
+}
+
+// connect runs the step "connect" on a new connection to the link's destination. The host key must already be
+// pinned. If the step succeeds, the caller must call disconnect().
+func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), err error) {
+	flags, err := sshconfig.FlagsOf(m.link.SSHArgs)
+	if err != nil {
+		return nil, err
+	}
+	return m.connectWith(ctx, flags, open)
+}
+
+// connectWith is like connect, but with other ssh flags than those of the link.
+func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open opener) (disconnect func(), err error) {
+	conn := m.env.newOwnedSSH(m.link.Host, flags)
+	err = m.progress.step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
+		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
+			return false, "", err
+		}
+		return m.find(ctx, conn, open)
+	})
+	if err != nil {
+		conn.close()
+		return nil, err
+	}
+	return func() {
+		m.inst.stopManager()
+		conn.close()
+	}, nil
+}
+
+// connectOver is like connect, but uses the caller's connection and leaves it open.
+func (m *linked) connectOver(ctx context.Context, borrowed *ssh.Conn, open opener) (disconnect func(), err error) {
+	conn := m.env.borrowSSH(borrowed, m.link.Host)
+	err = m.progress.step(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.find(ctx, conn, open) })
+	if err != nil {
+		conn.unlock()
+		return nil, err
+	}
+	return func() {
+		m.inst.stopManager()
+		conn.unlock()
+	}, nil
+}
+
+// find is the part of the step "connect" that follows the login.
+func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (bool, string, error) {
+	login := conn.current()
+	recordLogin(m.progress.doc, login)
+	if !login.Pinned {
+		return false, "", ssh.Unconfirmed(login)
+	}
+	m.progress.doc.Matched.HostKey = true
+	host, err := m.env.newSearch(ctx, conn, m.link)
+	if err != nil {
+		return false, "", err
+	}
+	m.inst, err = open(ctx, host)
+	return false, login.Config.String(), err
+}
+
+// match runs the step "match": agentd must confirm that it is the linked machine (R5). It returns agentd's identity.
+func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
+	err = m.progress.step(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
+		if id, err = m.inst.identity(ctx); err != nil {
+			return false, "", err
+		}
+		if err := agentclient.Match(id, m.link.Machine, m.inst.facts.UID); err != nil {
+			return false, "", err
+		}
+		m.inst.machine = m.link.Machine
+		m.progress.doc.Matched.PlaneRow = true
+		return false, m.link.Machine, m.env.learnAddress(id)
+	})
+	return id, err
+}
+
+// refused reports whether err says that this is the wrong machine, that the machine was deleted, or that its
+// agent was stopped on purpose.
+func refused(err error) bool {
+	switch fault.Of(err).Code {
+	case "account_mismatch", "row_mismatch", "stopped", wire.CodeRevoked:
+		return true
+	}
+	return false
+}
+
+// matchOnDisk is the fallback for match when agentd does not answer. It checks that the account owns the
+// credential file, and that the file contains the linked machine's ID.
+func (m *linked) matchOnDisk(ctx context.Context) error {
+	machine := m.link.Machine
+	return m.progress.step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
+		b, err := m.inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{m.inst.dirs.Data}, Body: `
+[ -O "$1/credential" ] || exit 1
+` + machineIn + ` "$1/credential" | head -n 1`})
+		if err != nil {
+			return false, "", err
+		}
+		if onDisk := strings.TrimSpace(string(b)); onDisk != machine {
+			return false, "", fault.New(fault.Refused, "row_mismatch", "the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
+		}
+		m.inst.machine = machine
+		return false, machine, nil
+	})
+}
+
+// recordVersion stores in the link which version the machine runs.
+func (m *linked) recordVersion(ctx context.Context, id string) error {
+	return m.env.Links.UpdateLink(ctx, m.link.Machine, func(l *operator.Link) { l.Artifact = id })
+}
+
+// learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
+func (e *Env) learnAddress(id wire.Identity) error {
+	_, err := e.Links.LearnAddress(id.Row.Machine, order.AddressOf(id), id.Version)
+	return err
+}

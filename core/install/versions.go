@@ -1,0 +1,125 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"path"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
+)
+
+// swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
+const swapping = flushing + `
+swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
+`
+
+// setCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
+// target.
+func (inst *installation) setCurrent(ctx context.Context, id string) error {
+	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data, id}, Body: swapping + `
+set -e
+cd "$1"
+[ -x "versions/$2/agentd" ]
+if [ -L current ]; then
+  old=$(readlink current)
+  [ "$old" = "versions/$2" ] && exit 0
+  swap "$old" previous
+fi
+swap "versions/$2" current
+flush .`})
+	if err != nil {
+		return fmt.Errorf("cannot switch to version %.12s on the machine: %w", id, err)
+	}
+	return nil
+}
+
+// setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
+func (inst *installation) setPrevious(ctx context.Context, id string) error {
+	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data, id}, Body: swapping + `
+set -e
+cd "$1"
+if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi`})
+	if err != nil {
+		return fmt.Errorf("cannot set the previous version on the machine: %w", err)
+	}
+	return nil
+}
+
+// setHeld records on the machine that a version must not be installed automatically. The
+// record applies to every person who updates the machine. An empty id removes the record.
+func (inst *installation) setHeld(ctx context.Context, id string) error {
+	file := path.Join(inst.dirs.Data, place.HeldFile)
+	var err error
+	if id == "" {
+		err = inst.remote.Remove(ctx, false, file)
+	} else {
+		_, err = inst.remote.WriteFile(ctx, file, []byte(id+"\n"), 0o600, false)
+	}
+	if err != nil {
+		inst.env.Notef("cannot record which version automatic updates must skip: %v", err)
+	}
+	return err
+}
+
+// try makes agentd restart as another version for a trial run. It fails while sessions run. agentd keeps the
+// `current` symlink on the former version until the new one completes a check. After a crash, a power failure or a
+// lost connection, the machine therefore runs a version that is known to work.
+//
+// If agentd is too old for trial runs, try asks requireIdle() and then switches without a trial.
+func (inst *installation) try(ctx context.Context, id string, requireIdle func(context.Context) error) error {
+	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, false) })
+	if !hasCode(err, wire.CodeNotFound) {
+		return err
+	}
+	if err := requireIdle(ctx); err != nil {
+		return err
+	}
+	return inst.switchWithoutTrial(ctx, id)
+}
+
+// tryBesideSessions is like try, but sessions do not prevent it.
+func (inst *installation) tryBesideSessions(ctx context.Context, id string) error {
+	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, true) })
+	// agentd may be too old for trial runs, or too old to start one while sessions are running.
+	if hasCode(err, wire.CodeNotFound) || hasCode(err, wire.CodeDeferred) {
+		return inst.switchWithoutTrial(ctx, id)
+	}
+	return err
+}
+
+func (inst *installation) switchWithoutTrial(ctx context.Context, id string) error {
+	if err := inst.setCurrent(ctx, id); err != nil {
+		return err
+	}
+	return inst.restartInto(ctx, restart)
+}
+
+// makeCurrent makes the new version current after a successful check. It first verifies that the new version is still
+// running, because after a crash the former version takes over and may have sent that check.
+func (inst *installation) makeCurrent(ctx context.Context, id string) error {
+	if !inst.runsVersion(ctx, id) {
+		return fault.New(fault.Failure, "version_ended", "version %.12s started but did not keep running", id)
+	}
+	return inst.setCurrent(ctx, id)
+}
+
+// prune removes all versions except the current and the previous one. It removes
+// nothing while sessions run, because a session host needs its version directory.
+func (inst *installation) prune(ctx context.Context) {
+	if st, err := inst.status(ctx); err != nil || st.Sessions > 0 {
+		return
+	}
+	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data}, Body: `
+cd "$1/versions" || exit 1
+c=$(readlink ../current) && [ -n "$c" ] || exit 1
+p=$(readlink ../previous)
+for v in *; do
+  [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || rm -rf -- "$v" || exit 1
+done`})
+	if err != nil {
+		inst.env.Notef("cannot remove old versions on the machine: %v", err)
+	}
+}
