@@ -29,7 +29,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
@@ -94,6 +93,7 @@ type enrolling struct {
 	account  account.Account
 	signers  artifact.Signers
 	proxy    proxyPlan
+	lock     *enrollLock
 	deleted  string // this machine's old ID; set only if the plane no longer knows that ID
 	doc      enrollDoc
 }
@@ -132,21 +132,23 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 		}
 	}
 	if machine != "" {
-		if gone, err := e.goneFromPlane(ctx, machine, roots); err != nil {
+		gone, err := e.goneFromPlane(ctx, machine, roots)
+		if err != nil {
 			return err
-		} else if gone {
-			machine, e.deleted = "", machine
+		}
+		if gone {
+			e.deleted = machine
+			machine = ""
 		}
 	}
 	signers, err := e.readSigners(machine != "")
 	if err != nil {
 		return err
 	}
-	unlock, err := e.lock()
-	if err != nil {
+	if e.lock, err = lockForEnroll(ctx, e.dirs.Data); err != nil {
 		return err
 	}
-	defer unlock()
+	defer e.lock.release()
 	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
 	// update leaves the version and the keys as they were.
 	if machine != "" {
@@ -271,28 +273,6 @@ func (e *enrolling) writeSigners(keys []byte) error {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return nil
-}
-
-// lock prevents two enrollments at once.
-func (e *enrolling) lock() (func(), error) {
-	f, err := os.OpenFile(filepath.Join(e.dirs.Data, "enroll.lock"), os.O_RDWR|os.O_CREATE|syscall.O_CLOEXEC, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
-	}
-	if err := filelock.Try(f); err != nil {
-		f.Close()
-		return nil, lockError(err, e.dirs.Data)
-	}
-	return func() { f.Close() }, nil
-}
-
-// lockError explains a flock(2) error. Only ErrHeld means that another process holds the lock. The call can
-// also fail because the file system, such as a network mount, does not support locks.
-func lockError(err error, data string) error {
-	if errors.Is(err, filelock.ErrHeld) {
-		return fault.New(fault.Refused, wire.CodeConflict, "another agentd enroll is running in %s", data)
-	}
-	return fmt.Errorf("cannot lock the data directory %s: %w", data, err)
 }
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the

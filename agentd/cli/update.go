@@ -79,9 +79,14 @@ func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 		return err
 	}
 	dir := artifact.VersionDir(e.dirs.Data, b.ID)
-	_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
-	if err == nil {
-		e.doc.UpdatedTo = b.Version()
+	switchVersion := func() error {
+		_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
+		return err
 	}
-	return err
+	waiting := func() { e.Notef("waiting for an install for this account to end") }
+	if err := e.lock.lend(ctx, switchVersion, waiting); err != nil {
+		return err
+	}
+	e.doc.UpdatedTo = b.Version()
+	return nil
 }

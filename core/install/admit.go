@@ -22,7 +22,8 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", op.opts.Host).
 				WithHint("log in with fleet login %s, and then run this command again", op.env.PlaneURL)
 		}
-		p.Introduce(wire.EnrollReport{Host: op.inst.facts.HostName, Account: op.inst.facts.User, OS: op.inst.facts.GOOS, Arch: op.inst.facts.GOARCH,
+		facts := op.inst.facts
+		p.Introduce(wire.EnrollReport{Host: facts.HostName, Account: facts.User, OS: facts.GOOS, Arch: facts.GOARCH,
 			Version: op.art.Manifest.Version, Scope: op.inst.scope, ServiceManager: op.inst.managerName()})
 	}
 	was, err := op.inst.readAdmission(ctx)

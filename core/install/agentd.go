@@ -13,6 +13,7 @@ import (
 // taken to mean that agentd is too old for the command.
 func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...string) ([]byte, error) {
 	open := openToChange
+	// The subcommands ls and show only read.
 	if len(args) > 1 && (args[1] == "ls" || args[1] == "show") {
 		open = openToRead
 	}

@@ -66,12 +66,13 @@ func (c versionChange) undo(ctx context.Context, why error) error {
 				return false, "", err
 			}
 		}
-		if st, err := c.inst.status(ctx); err != nil || st.Artifact != c.from { // restart unless agentd is already back on the former version
+		st, err := c.inst.status(ctx)
+		if err != nil || st.Artifact != c.from { // restart unless agentd is already back on the former version
 			if err := c.inst.restartService(ctx); err != nil {
 				return false, "", err
 			}
 		}
-		_, err := c.inst.awaitCheck(ctx, begin)
+		_, err = c.inst.awaitCheck(ctx, begin)
 		if hasCode(err, "no_check") {
 			// The former version cannot complete a check either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.

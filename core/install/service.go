@@ -18,17 +18,18 @@ import (
 
 // service registers agentd and starts it, unless a person stopped it.
 func (op *installer) service(ctx context.Context) (bool, string, error) {
-	s := op.inst.agentService()
-	if err := s.SettleName(ctx, op.inst.remote, op.inst.record); err != nil {
+	inst := op.inst
+	s := inst.agentService()
+	if err := s.SettleName(ctx, inst.remote, inst.record); err != nil {
 		return false, "", err
 	}
-	renamed := s.Spec.Name != register.RecordedName(op.inst.dirs.Data, op.inst.record)
+	renamed := s.Spec.Name != register.RecordedName(inst.dirs.Data, inst.record)
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err
 	}
-	op.inst.record = &reg.Record
-	raised, err := op.inst.raiseLimits(ctx, s)
+	inst.record = &reg.Record
+	raised, err := inst.raiseLimits(ctx, s)
 	if err != nil {
 		return false, "", err
 	}
@@ -38,17 +39,17 @@ func (op *installer) service(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	detail := strings.Join(reg.Caveats, "; ")
-	if op.inst.found.latched {
+	if inst.found.latched {
 		if err := op.linkStopped(ctx); err != nil {
 			op.env.Notef("cannot record the SSH destination of the stopped machine: %v", err)
 		}
 		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a person stopped it, and an install does not start it again").
-			WithHint("fleet start %s", op.inst.machine)
+			WithHint("fleet start %s", inst.machine)
 	}
 	running := reg.Before.State == sdk.StateRunning
 	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
 	// interrupted after it made the new version current, so that agentd still runs the former version.
-	stale := running && (op.former != "" || moved || !op.inst.runsVersion(ctx, op.version) || op.missesCredential(ctx))
+	stale := running && (op.former != "" || moved || !inst.runsVersion(ctx, op.version) || op.missesCredential(ctx))
 	switch {
 	case op.trial:
 		note, err := op.startTrial(ctx, s, renamed)
@@ -59,7 +60,7 @@ func (op *installer) service(ctx context.Context) (bool, string, error) {
 			detail = strings.TrimPrefix(detail+"; "+note, "; ")
 		}
 	case stale:
-		if err := op.inst.restartAgent(ctx, s); err != nil {
+		if err := inst.restartAgent(ctx, s); err != nil {
 			return false, "", err
 		}
 	case running && reg.Changed:

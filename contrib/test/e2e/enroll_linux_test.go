@@ -214,3 +214,31 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 	}
 	w.present("box")
 }
+
+// TestEnrollAndInstallExcludeEachOther starts each while the other waits for approval.
+func TestEnrollAndInstallExcludeEachOther(t *testing.T) { // R6
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.carry(h, "dana")
+	const refusal = "another install for this account is running"
+
+	e := w.enroll(h, "dana")
+	code := w.enrollStatus(h, "dana", "waiting").Code
+	w.fails(9, refusal, w.installArgs(h, "dana", "box")...)
+	w.must("fleet", "deny", code)
+	<-e.done
+
+	args := append(append([]string{"install"}, w.dest(h, "dana")...), "--fingerprint", w.fingerprint(h))
+	install := w.elsewhere().atTerminal(args...)
+	code = w.code(install)
+	err := <-w.enroll(h, "dana").done
+	if said := w.sh(h, "dana", "cat ~/enroll.out ~/enroll.err"); err == nil || !strings.Contains(said, refusal) {
+		t.Errorf("want an enrollment that is refused during an install, got %v: %s", err, said)
+	}
+	w.must("fleet", "deny", code)
+	<-install.exit
+	if n := len(w.machines()); n != 0 {
+		t.Errorf("the plane has %d machines, want none", n)
+	}
+}

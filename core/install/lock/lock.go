@@ -121,7 +121,7 @@ func Outcome(exit int, stderr string) error {
 }
 
 // scriptTimeout limits one run of Script on this machine.
-const scriptTimeout = time.Minute
+const scriptTimeout = 2 * time.Minute
 
 // Try takes the lock of a data directory on this machine, without waiting. This process holds the lock until it
 // exits or calls Release.

@@ -46,7 +46,8 @@ const unitTaken = 90
 // files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
 func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
 	data := s.Spec.DataDir
-	if s.Spec.Name = RecordedName(data, rec); s.Spec.Name != serviceName || !place.PerHost(data) {
+	s.Spec.Name = RecordedName(data, rec)
+	if s.Spec.Name != serviceName || !place.PerHost(data) {
 		return nil
 	}
 	facts, err := h.Facts(ctx)

@@ -93,7 +93,9 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if err != nil {
 		return wire.Registered{}, err
 	}
-	facts.Phase, facts.Scope, facts.DataDir = sdk.PhaseChange, sdk.Scope(o.scope), o.dirs.Data
+	facts.Phase = sdk.PhaseChange
+	facts.Scope = sdk.Scope(o.scope)
+	facts.DataDir = o.dirs.Data
 	c, done, err := OwnPlugins(o.dirs.Data, version, stderr)
 	if err != nil {
 		return wire.Registered{}, err

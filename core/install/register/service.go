@@ -60,7 +60,8 @@ func (l Launcher) Best(ctx context.Context, names []string, scope string) (Manag
 	for i, name := range names {
 		wg.Go(func() {
 			c := &all[i]
-			if c.manager, c.err = l.Launch(ctx, name); c.err == nil {
+			c.manager, c.err = l.Launch(ctx, name)
+			if c.err == nil {
 				c.found, c.err = c.manager.Detect(ctx, l.Host(c.manager.Description()))
 			}
 		})
@@ -212,7 +213,8 @@ func (s *Service) linger(ctx context.Context) []string {
 	l, err := s.Manager.Linger(ctx, s.Host, s.Spec, true)
 	if err == nil && !l.Enabled && s.Sudo != nil {
 		var can bool
-		if can, err = s.Sudo(ctx); can {
+		can, err = s.Sudo(ctx)
+		if can {
 			l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 		}
 	}

@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/filelock"
+	"fleet.example/fleet/core/install/lock"
+	"fleet.example/fleet/core/wire"
+)
+
+// installCanLock reports whether the shell of an install gets the lock. The shell ends at once.
+func installCanLock(t *testing.T, data string) bool {
+	shell := exec.Command("sh", "-c", lock.Script, "sh", data)
+	out, _ := shell.CombinedOutput()
+	err := lock.Outcome(shell.ProcessState.ExitCode(), string(out))
+	if err != nil && fault.Of(err).Code != lock.CodeHeld {
+		t.Fatal(err)
+	}
+	return err == nil
+}
+
+func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
+	data := t.TempDir()
+	l, err := lockForEnroll(t.Context(), data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if installCanLock(t, data) {
+		t.Error("an install got the lock of an enrollment")
+	}
+	child := func() error {
+		if !installCanLock(t, data) {
+			t.Error("the child cannot take the lock")
+		}
+		return nil
+	}
+	if err := l.lend(t.Context(), child, func() { t.Error("waiting for a child that has ended") }); err != nil {
+		t.Fatal(err)
+	}
+	if installCanLock(t, data) {
+		t.Error("the enrollment has not taken the lock back")
+	}
+	l.release()
+	if !installCanLock(t, data) {
+		t.Error("the lock is held after the enrollment")
+	}
+}
+
+func TestEnrollAndReleasedEnrollExcludeEachOther(t *testing.T) {
+	data := t.TempDir()
+	l, err := lockForEnroll(t.Context(), data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	released, err := os.Open(filepath.Join(data, "enroll.lock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer released.Close()
+	if filelock.Try(released) == nil {
+		t.Error("a released enrollment got its lock during an enrollment")
+	}
+	l.release()
+	if err := filelock.Try(released); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := lockForEnroll(t.Context(), data); err == nil || fault.Of(err).Code != wire.CodeConflict {
+		t.Errorf("during a released enrollment: got %v, want a conflict", err)
+	}
+}
