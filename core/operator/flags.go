@@ -8,6 +8,7 @@ import (
 // Globals holds the values of the flags that every fleet command accepts.
 type Globals struct {
 	Plane      string
+	PlaneGiven bool // the command line or the environment names the plane
 	CAPin      string
 	CAPinTyped bool // --ca-pin is on the command line
 	TokenFile  string
@@ -28,7 +29,7 @@ func GlobalsOf(c *command.Call) Globals {
 
 func (g *Globals) flags() command.Flags {
 	return command.Flags{
-		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE"),
+		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").WasGiven(&g.PlaneGiven),
 		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").WasTyped(&g.CAPinTyped),
 		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE"),
 		command.NoInputFlag().Env("FLEET_NO_INPUT"),
@@ -56,7 +57,7 @@ func SSHFlags(into *sshconfig.Flags) command.Flags {
 		command.String(&into.ConfigFile, "F", "", "ssh configuration `FILE`"),
 		command.Strings(&into.Identities, "i", "identity `FILE`; may be given more than once"),
 		command.String(&into.Jump, "J", "", "jump `HOST`"),
-		command.Int(&into.Port, "p", 0, "`PORT`"),
+		PortFlag(&into.Port),
 		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
 	}
 }
@@ -69,3 +70,6 @@ func SSHOptionsAsGiven(c *command.Call) (f sshconfig.Flags) {
 	c.Bind(SSHFlags(&f))
 	return f
 }
+
+// PortFlag returns the flag -p, which is one of SSHFlags.
+func PortFlag(into *int) command.Flag { return command.Int(into, "p", 0, "`PORT`") }

@@ -8,16 +8,13 @@
 package host
 
 import (
-	"context"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/complete"
 	"fleet.example/fleet/core/cli/localcmd"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
 )
 
 // Build holds the values that the linker sets in this program.
@@ -47,12 +44,27 @@ func App(getenv func(string) string, b Build) *command.App {
 // ownCommands returns the commands that fleet-front leaves to this program. A group without a summary adds its
 // subcommands to the group of the same name in fleet-front.
 func ownCommands(b Build) []*command.Command {
-	return append(withFunctions(b, []*command.Command{
-		loginCommand(), testCommand(), trustCommand(), installCommand(), approveCommand(), denyCommand(),
-		updateCommand(), rollbackCommand(), uninstallCommand(), proxyCommand(), signersCommand(), pluginCommand(), artifactCommand(b.Version),
-		{Name: "host", Sub: []*command.Command{hostLinkCommand(), hostAudienceCommand()}},
-		{Name: "order", Sub: []*command.Command{orderSubmitCommand()}},
-	}, ""), signStatementCommand(b), signChangeCommand(b), muxCommand(b), command.CompletionCommand(""))
+	return []*command.Command{
+		approveCommand(b),
+		artifactCommand(b),
+		command.CompletionCommand(""),
+		denyCommand(b),
+		installCommand(b),
+		loginCommand(b),
+		pluginCommand(b),
+		proxyCommand(b),
+		rollbackCommand(b),
+		signChangeCommand(b),
+		signStatementCommand(b),
+		signersCommand(b),
+		testCommand(b),
+		trustCommand(b),
+		uninstallCommand(b),
+		updateCommand(b),
+		{Name: "host", Sub: []*command.Command{hostLinkCommand(b), hostAudienceCommand(b)}},
+		{Name: "mux", Sub: []*command.Command{muxServeCommand(b)}},
+		{Name: "order", Sub: []*command.Command{orderSubmitCommand(b)}},
+	}
 }
 
 // merge returns the commands of both tables. A group that is in both has the subcommands of "own" first.
@@ -68,57 +80,3 @@ func merge(own, front []*command.Command) []*command.Command {
 	}
 	return all
 }
-
-// function is the implementation of a command.
-type function func(ctx context.Context, e *env, c *command.Call) error
-
-// functions holds the implementations of the commands that need SSH or plugins, keyed by full command name.
-// cli.Commands declares these commands.
-var functions = map[string]function{
-	"login": runLogin, "test": runTest, "approve": runApprove, "deny": runDeny,
-	"trust": runTrust, "trust ls": runTrustList, "trust rm": runTrustRemove,
-	"install": runInstall, "update": runUpdate, "rollback": runRollback, "uninstall": runUninstall, "host link": runLink,
-	"host audience": runAudience, "order submit": runOrderSubmit,
-	"proxy show": runProxyShow, "proxy set": runProxySet,
-	"signers ls": runSignersList, "signers add": runSignersAdd, "signers rm": runSignersRemove,
-	"plugin ls":       runPluginList,
-	"plugin describe": runPluginDescribe, "plugin test": runPluginTest,
-	"artifact bundle": runArtifactBundle, "artifact verify": runArtifactVerify, "artifact trust": runArtifactTrust,
-}
-
-// bare holds the commands that do not need the person's configuration and state directories, keyed by full
-// command name.
-var bare = map[string]func(ctx context.Context, b Build, c *command.Call) error{
-	"plugin relay": runPluginRelay, "artifact build": runArtifactBuild, "plugin install": runPluginInstall, "plugin rm": runPluginRemove,
-}
-
-// attach returns the commands that package cli declares but does not implement. It sets each command's Run
-// from the "functions" or "bare" map.
-func withFunctions(b Build, table []*command.Command, group string) []*command.Command {
-	var out []*command.Command
-	for _, c := range table {
-		if c.Run != nil {
-			continue
-		}
-		c.Sub, c.Verbs = withFunctions(b, c.Sub, group+c.Name+" "), withFunctions(b, c.Verbs, group+c.Name+" ")
-		if run := functions[group+c.Name]; run != nil {
-			c.Run = func(ctx context.Context, c *command.Call) error {
-				e, err := newEnv(b, c)
-				if err != nil {
-					return err
-				}
-				return operator.ExplainHost(c, destination(c), run(ctx, e, c))
-			}
-		}
-		if run := bare[group+c.Name]; run != nil {
-			c.Run = func(ctx context.Context, c *command.Call) error { return run(ctx, b, c) }
-		}
-		if c.Run != nil || len(c.Sub) > 0 {
-			out = append(out, c)
-		}
-	}
-	return out
-}
-
-// destination returns the HOST argument.
-func destination(c *command.Call) string { return strings.TrimSpace(c.Arg(0)) }

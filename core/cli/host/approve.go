@@ -1,11 +1,9 @@
 package host
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/ask"
@@ -15,48 +13,39 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-func runDeny(ctx context.Context, e *env, c *command.Call) error {
-	code, err := typedCode(c)
-	if err != nil {
-		return err
-	}
-	_, client, err := e.plane()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	did, err := client.Deny(ctx, code)
-	return c.Show(did, err, func() error {
-		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", says(did.Report))
-		return err
-	})
+type approveOptions struct {
+	code     string
+	identity identityOptions
+	yes      bool
 }
 
-// typedCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
-// plane does not count it as a wrong guess.
-func typedCode(c *command.Call) (string, error) {
-	code, ok := wire.NormalCode(c.Arg(0))
-	if !ok {
-		return "", fault.Usagef("%q is not a code: a code has %d letters and digits, such as ABCD-EFGH", c.Arg(0), wire.CodeLength)
+func approveCommand(b Build) *command.Command {
+	opts := new(approveOptions)
+	return &command.Command{
+		Name:    "approve",
+		Args:    "CODE",
+		Summary: "admit the machine that shows CODE",
+		Help: `agentd enroll shows the code on the machine. fleet first shows what the machine reports
+about itself. Nothing proves that report, so compare it with the machine that you
+expect. The machine will belong to you. Without a terminal, --yes is required.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.code},
+		Flags:      command.JSONFlags(false).With(opts.identity.flags()...).With(command.Bool(&opts.yes, "yes", "approve without a prompt")),
+		Run:        withEnv(b, opts.run),
 	}
-	return code, nil
 }
 
-// says formats a machine's description of itself as one line.
-func says(r wire.EnrollReport) string {
-	return fmt.Sprintf("%s on %s, %s/%s", r.Account, r.Host, r.OS, r.Arch)
-}
-
-func runApprove(ctx context.Context, e *env, c *command.Call) error {
-	code, err := typedCode(c)
+func (opts *approveOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	code, err := parseCode(opts.code)
 	if err != nil {
 		return err
 	}
-	set, err := labels(c.StringSlice("label"))
+	set, err := opts.identity.parseLabels()
 	if err != nil {
 		return err
 	}
-	if n := c.String("name"); n != "" && wire.CheckName(n) != nil {
+	if n := opts.identity.name; n != "" && wire.CheckName(n) != nil {
 		return fault.Usagef("--name: %s", wire.ErrName)
 	}
 	p, client, err := e.plane()
@@ -71,17 +60,12 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 	if !c.WantsJSON() {
 		showWaiting(c, waits)
 	}
-	if !c.Bool("yes") {
-		if !c.Interactive() || c.WantsJSON() {
-			return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", says(waits.Report))
-		}
-		if ok, err := confirm(ctx, c, "Admit it as your machine (yes/no)? "); err != nil {
+	if !opts.yes {
+		if err := askToAdmit(ctx, c, code, waits.Report); err != nil {
 			return err
-		} else if !ok {
-			return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
 		}
 	}
-	req := wire.CodeRequest{Code: code, Name: c.String("name"), Labels: set}
+	req := wire.CodeRequest{Code: code, Name: opts.identity.name, Labels: set}
 	did, err := client.Approve(ctx, req)
 	if wantsTouch(err) {
 		if req.Touch, err = e.touch(ctx, p, client, wire.ApproveSubject(code)); err != nil {
@@ -92,13 +76,40 @@ func runApprove(ctx context.Context, e *env, c *command.Call) error {
 	if err == nil {
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := replacer{p, client, ask.KnownLinks(p), asker(c, func() {})}
+		old := replacer{p, client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
 		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)
 	}
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err
 	})
+}
+
+// askToAdmit returns an error unless the person agrees at the prompt.
+func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.EnrollReport) error {
+	if !c.Interactive() || c.WantsJSON() {
+		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeReport(report))
+	}
+	agreed, err := confirm(ctx, c, "Admit it as your machine (yes/no)? ")
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
+}
+
+// parseCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
+// plane does not count it as a wrong guess.
+func parseCode(typed string) (string, error) {
+	code, ok := wire.NormalCode(typed)
+	if !ok {
+		return "", fault.Usagef("%q is not a code: a code has %d letters and digits, such as ABCD-EFGH", typed, wire.CodeLength)
+	}
+	return code, nil
+}
+
+// describeReport formats a machine's description of itself as one line.
+func describeReport(r wire.EnrollReport) string {
+	return fmt.Sprintf("%s on %s, %s/%s", r.Account, r.Host, r.OS, r.Arch)
 }
 
 // showWaiting prints what a machine reports about itself, and warns that the report is unverified.
@@ -109,20 +120,4 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
 	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Local().Format(time.TimeOnly))
-}
-
-// confirm asks a question on the terminal. It returns true only for the answers yes and y.
-func confirm(ctx context.Context, c *command.Call, question string) (bool, error) {
-	c.Stderr.Printf("%s", question)
-	answer := make(chan string, 1)
-	go func() { // this goroutine ends when the person has typed a line, or when the program ends
-		line, _ := bufio.NewReader(c.Stdin).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case a := <-answer:
-		return a == "yes" || a == "y", nil
-	case <-ctx.Done():
-		return false, ctx.Err()
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -23,7 +24,6 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/sdk"
 )
 
 // env holds the dependencies that fleet-host's commands share.
@@ -35,7 +35,19 @@ type env struct {
 	catalog  *plugin.Catalog
 	resolver sshconfig.Resolver
 	pins     *hostkey.Store
-	launch   func(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) // starts a transport
+}
+
+// withEnv returns the Run function for a command that needs the person's directories. If the first argument turns out
+// to be an unknown host name, the error suggests machines with similar names.
+func withEnv(b Build, run func(context.Context, *env, *command.Call) error) func(context.Context, *command.Call) error {
+	return func(ctx context.Context, c *command.Call) error {
+		e, err := newEnv(b, c)
+		if err != nil {
+			return err
+		}
+		err = run(ctx, e, c)
+		return operator.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
+	}
 }
 
 func newEnv(b Build, c *command.Call) (*env, error) {
@@ -59,7 +71,6 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 	}
 	e.catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
 	e.catalog.Version, e.catalog.Log = b.Version, log
-	e.launch = e.transport
 	return e, nil
 }
 
@@ -111,7 +122,7 @@ func (e *env) artifactDirs() []string {
 // connector returns a Connector for machines whose host keys are pinned. To let a person confirm
 // new host keys, the caller sets Connector.Ask.
 func (e *env) connector() ssh.Connector {
-	return ssh.Connector{Resolver: e.resolver, Pins: e.pins, Transport: e.launch, Output: e.call.Stderr.Lines(), Notef: e.notef}
+	return ssh.Connector{Resolver: e.resolver, Pins: e.pins, Transport: e.transport, Output: e.call.Stderr.Lines(), Notef: e.notef}
 }
 
 // installer returns the environment for an install. For commands that change nothing, p and client
@@ -168,10 +179,3 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 
 // plane returns the selected plane and an authenticated client for it.
 func (e *env) plane() (*operator.Plane, *planeclient.Client, error) { return operator.Connect(e.call) }
-
-func (e *env) sshFlags() sshconfig.Flags { return operator.SSHOptions(e.call) }
-
-// findHost interprets a HOST argument, which can be the name of a machine.
-func (e *env) findHost(ctx context.Context, word string) (operator.HostArgument, error) {
-	return operator.FindHost(ctx, e.call, word, e.sshFlags())
-}

@@ -2,7 +2,6 @@ package host
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"encoding/pem"
 	"net"
@@ -16,9 +15,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
-	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/sdk"
 )
 
 // serveHostileSSH runs an SSH server on loopback that accepts every key, and answers every command
@@ -112,28 +109,6 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := ownCommands(Build{Version: "1"})
-	local := func(c *command.Command, name string) {
-		c.Run = func(ctx context.Context, call *command.Call) error {
-			e, err := newEnv(Build{Version: "1"}, call)
-			if err != nil {
-				return err
-			}
-			e.launch = func(_ context.Context, _ string, th sdk.TransportHost) (fleetssh.Transport, error) {
-				return ownDirect{th}, nil
-			}
-			return functions[name](ctx, e, call)
-		}
-	}
-	for _, c := range table {
-		if functions[c.Name] != nil {
-			local(c, c.Name)
-		}
-		for _, sub := range c.Sub {
-			if functions[c.Name+" "+sub.Name] != nil {
-				local(sub, c.Name+" "+sub.Name)
-			}
-		}
-	}
 	there := " u@127.0.0.1 -p " + port + " -i " + dir + "/key"
 	for _, line := range []string{
 		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there, "trust ls", "test" + there, "test --json" + there, "install -v" + there,

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"unicode"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/ssh/hostkey"
@@ -163,4 +164,17 @@ func setHostOption(o *install.Options, word string) error {
 		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME or label.KEY=VALUE", word)
 	}
 	return nil
+}
+
+// readHosts parses the --hosts file.
+func readHosts(c *command.Call, o install.Options, file string) ([]install.Options, error) {
+	if file == "-" {
+		return parseHosts(c.Input(), o)
+	}
+	f, err := textfile.Open(file)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	}
+	defer f.Close()
+	return parseHosts(f, o)
 }

@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
 )
@@ -29,8 +28,17 @@ type hostsRun struct {
 	byHost map[string][]operator.Link
 }
 
-// installMany installs on every host in the list and prints the results.
-func installMany(ctx context.Context, e *env, p *operator.Plane, client *planeclient.Client, hosts []install.Options) error {
+// installMany installs on every host in the file and prints the results. base holds the options for all hosts.
+func installMany(ctx context.Context, e *env, base install.Options, file string, pace fanout.Pace) error {
+	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
+	hosts, err := readHosts(e.call, base, file)
+	if err != nil {
+		return err
+	}
+	p, client, err := e.plane()
+	if err != nil {
+		return err
+	}
 	todo := map[string]install.Options{}
 	var list []fanout.Machine
 	for _, one := range hosts {
@@ -42,8 +50,8 @@ func installMany(ctx context.Context, e *env, p *operator.Plane, client *planecl
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
-	return manyHosts.Over(ctx, e.call, fanout.Pace{DryRun: e.call.Bool("dry-run"), Parallel: e.call.Int("parallel"), MaxFailed: e.call.Int("max-failed")}, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
-		if at.Bool("dry-run") {
+	return manyHosts.Over(ctx, e.call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}
 		return r.install(ctx, at, todo[at.Name])

@@ -107,23 +107,18 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		var shown []string
 		in := &install.Env{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}
 		attempts := 0
-		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "update", Flags: command.Flags{command.Bool(nil, "wait", ""), command.Duration(nil, "timeout", time.Minute, "")},
-			Run: func(ctx context.Context, c *command.Call) error {
-				_, err := whenIdle(ctx, c, in, func(context.Context) (*wire.Install, error) {
-					in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
-					if attempts++; attempts < 4 {
-						in.Report(wire.Step{Name: "idle", Status: wire.StepFailed})
-						return nil, fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a session runs")
-					}
-					in.Report(wire.Step{Name: "idle", Status: wire.StepOK})
-					in.Report(wire.Step{Name: "upload", Status: wire.StepOK})
-					return nil, nil
-				})
-				return err
-			}}}}
-		exit := app.Main([]string{"fleet", "update", "--wait"}, command.IO{Stdin: strings.NewReader(""), Stdout: &bytes.Buffer{}, Stderr: &bytes.Buffer{}, Getenv: func(string) string { return "" }})
-		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; exit != 0 || !slices.Equal(shown, want) {
-			t.Errorf("exit %d, %q", exit, shown)
+		_, err := whenIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
+			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
+			if attempts++; attempts < 4 {
+				in.Report(wire.Step{Name: "idle", Status: wire.StepFailed})
+				return nil, fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a session runs")
+			}
+			in.Report(wire.Step{Name: "idle", Status: wire.StepOK})
+			in.Report(wire.Step{Name: "upload", Status: wire.StepOK})
+			return nil, nil
+		})
+		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; err != nil || !slices.Equal(shown, want) {
+			t.Errorf("%v, %q", err, shown)
 		}
 	})
 }

@@ -2,6 +2,9 @@ package host
 
 import (
 	"bytes"
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path"
@@ -18,11 +21,27 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// OrderSpec tells package fanout how fleet order submit selects machines.
-var OrderSpec = fanout.Spec{Does: "submit the order", Cheap: true}
+type orderSubmitOptions struct {
+	id, replaces           string
+	idSet, replacesSet     bool
+	alone                  bool
+	place                  reach.Place
+	variables              reach.Variables
+	input                  bool
+	timeout, expires       time.Duration
+	timeoutSet, expiresSet bool
+	signKey                string
+	wait                   bool
+}
 
-func orderSubmitCommand() *command.Command {
-	return &command.Command{Name: "submit", Args: "MACHINE|SELECTOR -- CMD…", Summary: "leave a command for a machine",
+var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true}
+
+func orderSubmitCommand(b Build) *command.Command {
+	opts := new(orderSubmitOptions)
+	return &command.Command{
+		Name:    "submit",
+		Args:    "MACHINE|SELECTOR -- CMD…",
+		Summary: "leave a command for a machine",
 		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
 the machine. It prints the ID of the order. A selector submits one order for each machine.
 
@@ -43,74 +62,146 @@ nothing else runs on the machine. Until it ends, nothing else can start there.
 
 With --wait, fleet waits until the command has ended. The exit code is then that of the
 command, or 255 if it did not run or fleet itself failed.`,
-		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(),
-		Flags: append(append(command.JSONFlags(true),
-			command.String(nil, "id", "", "`ID` of the order (default: a random one)"),
-			command.String(nil, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`"),
-			command.Bool(nil, "alone", "run only while nothing else runs on the machine"),
-			reach.WorkspaceFlag(), reach.DirFlag(),
-			command.Strings(nil, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
-			command.Strings(nil, "env-file", reach.EnvFileUsage).KeepSpace(),
-			command.Bool(nil, "i", "put standard input into the order"),
-			command.Duration(nil, "timeout", 0, "end the command after it has run for `D`"),
-			command.Duration(nil, "expires", 0, "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)"),
-			command.String(nil, "sign-key", "", ask.KeyUsage+" (default: your login key)"),
-			command.Bool(nil, "wait", "wait until the command has ended"),
-		), OrderSpec.Flags()...)}
+		Max:     1,
+		Rest:    command.RestRequired,
+		Instead: fanout.Selectors(),
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			command.Flags{
+				command.String(&opts.id, "id", "", "`ID` of the order (default: a random one)").WasSet(&opts.idSet),
+				command.String(&opts.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").WasSet(&opts.replacesSet),
+				command.Bool(&opts.alone, "alone", "run only while nothing else runs on the machine"),
+			},
+			opts.place.Flags(),
+			opts.variables.Flags(),
+			command.Flags{
+				command.Bool(&opts.input, "i", "put standard input into the order"),
+				command.Duration(&opts.timeout, "timeout", 0, "end the command after it has run for `D`").WasSet(&opts.timeoutSet),
+				command.Duration(&opts.expires, "expires", 0, "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)").WasSet(&opts.expiresSet),
+				command.String(&opts.signKey, "sign-key", "", ask.KeyUsage+" (default: your login key)"),
+				command.Bool(&opts.wait, "wait", "wait until the command has ended"),
+			},
+			orderSubmitSpec.Flags(),
+		),
+		Run: withEnv(b, opts.run),
+	}
+}
+
+func (opts *orderSubmitOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	err := opts.submit(ctx, e, c)
+	if f := fault.Of(err); err != nil && opts.wait && !errors.As(err, new(*command.Exit)) && f.Exit != fault.Usage && f.Exit != fault.Interrupted {
+		f.Exit = fault.ExecFailure // distinguishes fleet's own errors from the exit code of the order's command
+		return f
+	}
+	return err
+}
+
+func (opts *orderSubmitOptions) submit(ctx context.Context, e *env, c *command.Call) error {
+	spec := orderSubmitSpec
+	if opts.wait {
+		spec.FailureExit = fault.ExecFailure
+	}
+	sel, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(); err != nil {
+		return err
+	}
+	template, err := opts.order(c, time.Now())
+	if err != nil {
+		return err
+	}
+	p, client, err := e.plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	s := &submitter{
+		plane:    p,
+		client:   client,
+		order:    template,
+		key:      orderKey{env: e, plane: p, file: opts.signKey},
+		slots:    make(chan struct{}, submitAtOnce),
+		wait:     opts.wait,
+		many:     sel.Many(),
+		identity: reach.Identities(),
+	}
+	defer s.key.close()
+	machines, err := sel.Machines(ctx, c, s.find)
+	if err != nil {
+		return err
+	}
+	if err := p.SweepSubmitted(time.Now()); err != nil {
+		e.notef("cannot remove the saved commands of old orders: %v", err)
+	}
+	s.count = len(machines)
+	return sel.Each(ctx, c, machines, s.one, nil)
+}
+
+func (opts *orderSubmitOptions) check() error {
+	switch {
+	case opts.idSet && !wire.IsOrderID(opts.id):
+		return fault.Usagef("--id %q: %s", opts.id, ordercmd.IDForm)
+	case opts.replacesSet && !wire.IsOrderID(opts.replaces):
+		return fault.Usagef("--replaces %q: %s", opts.replaces, ordercmd.IDForm)
+	case opts.expiresSet && (opts.expires <= 0 || opts.expires > wire.MaxOrderLife):
+		return fault.Usagef("--expires must be more than 0 and at most %dd", int(wire.MaxOrderLife/(24*time.Hour)))
+	case opts.timeoutSet && opts.timeout < time.Second:
+		return fault.Usagef("--timeout must be at least 1s")
+	}
+	return opts.place.Check()
 }
 
 // usualExpiry is the default value for --expires.
 const usualExpiry = 7 * 24 * time.Hour
 
-// OrderOf builds an order from the flags of fleet order submit. The caller must fill in the machine-specific
-// fields, and the ID if --id is not given.
-func OrderOf(c *command.Call, now time.Time) (*wire.Order, error) {
-	for _, name := range []string{"id", "replaces"} {
-		if v := c.String(name); c.IsSet(name) && !wire.IsOrderID(v) {
-			return nil, fault.Usagef("--%s %q: %s", name, v, ordercmd.OrderIDForm)
-		}
-	}
-	expires := usualExpiry
-	if c.IsSet("expires") {
-		expires = c.Span("expires")
-	}
-	if expires <= 0 || expires > wire.MaxOrderLife {
-		return nil, fault.Usagef("--expires must be more than 0 and at most %dd", int(wire.MaxOrderLife/(24*time.Hour)))
-	}
-	if c.IsSet("timeout") && c.Span("timeout") < time.Second {
-		return nil, fault.Usagef("--timeout must be at least 1s")
-	}
-	if err := reach.CheckPlace(c); err != nil {
-		return nil, err
-	}
-	req, err := reach.ExecRequest(c)
+// order builds the order that each machine gets. The caller fills in the fields that depend on the machine, and the ID
+// if --id is not given.
+func (opts *orderSubmitOptions) order(c *command.Call, now time.Time) (*wire.Order, error) {
+	variables, err := opts.variables.Read(c, opts.input)
 	if err != nil {
 		return nil, err
 	}
 	now = now.UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
-	o := &wire.Order{Schema: wire.SchemaOrderText, ID: c.String("id"), Workspace: req.Workspace, Dir: req.Dir, Replaces: c.String("replaces"), Alone: c.Bool("alone"),
-		TimeoutS: int64((c.Span("timeout") + time.Second - 1) / time.Second), SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(expires)}}
-	for _, a := range req.Argv {
-		o.Argv = append(o.Argv, wire.Exact(a))
+	o := &wire.Order{
+		Schema:    wire.SchemaOrderText,
+		ID:        opts.id,
+		Workspace: opts.place.Workspace,
+		Dir:       opts.place.Dir,
+		Replaces:  opts.replaces,
+		Alone:     opts.alone,
+		TimeoutS:  int64((opts.timeout + time.Second - 1) / time.Second),
+		SignedAt:  wire.HashedTime{Time: now},
+		ExpiresAt: wire.HashedTime{Time: now.Add(cmp.Or(opts.expires, usualExpiry))},
 	}
-	if len(req.Env) > 0 {
-		o.Env = make(map[string]wire.Exact, len(req.Env))
-		for k, v := range req.Env {
+	for _, word := range c.Rest {
+		o.Argv = append(o.Argv, wire.Exact(word))
+	}
+	if len(variables) > 0 {
+		o.Env = make(map[string]wire.Exact, len(variables))
+		for k, v := range variables {
 			o.Env[k] = wire.Exact(v)
 		}
 	}
-	if req.Stdin {
-		if o.Input, err = io.ReadAll(io.LimitReader(c.Input(), wire.MaxOrderInput+1)); err != nil {
-			return nil, fmt.Errorf("cannot read standard input: %w", err)
-		}
-		if len(o.Input) > wire.MaxOrderInput {
-			return nil, fault.Usagef("standard input is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
-		}
-		if isForeignScript(req.Argv, o.Input) {
-			c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
-		}
+	if opts.input {
+		o.Input, err = readOrderInput(c)
 	}
-	return o, nil
+	return o, err
+}
+
+func readOrderInput(c *command.Call) ([]byte, error) {
+	input, err := io.ReadAll(io.LimitReader(c.Input(), wire.MaxOrderInput+1))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read standard input: %w", err)
+	}
+	if len(input) > wire.MaxOrderInput {
+		return nil, fault.Usagef("standard input is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
+	}
+	if isForeignScript(c.Rest, input) {
+		c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
+	}
+	return input, nil
 }
 
 // isForeignScript reports whether "input" is a shell script in Windows format. That is the case if argv starts

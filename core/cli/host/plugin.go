@@ -1,7 +1,6 @@
 package host
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,12 +10,31 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/plugins/sdk"
 )
 
+func pluginCommand(b Build) *command.Command {
+	return &command.Command{
+		Name:    "plugin",
+		Summary: "manage plugins",
+		Help: `fleet looks for plugins in $FLEET_PLUGIN_DIR, in $XDG_DATA_HOME/fleet/plugins, beside
+its own programs, and in /usr/lib/fleet/plugins, but never in PATH. Other users must not
+be able to write to a plugin or to a directory above it.
+
+fleet runs its own plugins if they match the file plugins.lock beside its programs. It
+runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
+
+PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
+		Sub: []*command.Command{
+			pluginListCommand(b), pluginInstallCommand(b), pluginRemoveCommand(b), pluginDescribeCommand(b), pluginTestCommand(b), pluginRelayCommand(),
+		},
+	}
+}
+
+const systemFlag = "system"
+
 // catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
-func catalogToChange(b Build, c *command.Call) (*plugin.Catalog, error) {
-	if !c.Bool("system") {
+func catalogToChange(b Build, c *command.Call, system bool) (*plugin.Catalog, error) {
+	if !system {
 		e, err := newEnv(b, c)
 		if err != nil {
 			return nil, err
@@ -25,7 +43,7 @@ func catalogToChange(b Build, c *command.Call) (*plugin.Catalog, error) {
 	}
 	if os.Geteuid() != 0 {
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change the plugins of all users").
-			WithHint("sudo %s --system", command.Quote(c.Without("system")...))
+			WithHint("sudo %s --system", command.Quote(c.Without(systemFlag)...))
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -36,97 +54,12 @@ func catalogToChange(b Build, c *command.Call) (*plugin.Catalog, error) {
 	return plugins, nil
 }
 
-func runPluginRemove(_ context.Context, b Build, c *command.Call) error {
-	plugins, err := catalogToChange(b, c)
-	if err != nil {
-		return err
-	}
-	return plugins.Remove(c.Arg(0))
-}
-
-func runPluginList(_ context.Context, e *env, c *command.Call) error {
-	doc, err := e.catalog.List()
-	if err != nil {
-		return fmt.Errorf("cannot list plugins: %w", err)
-	}
-	if c.WantsJSON() {
-		return c.Print(doc)
-	}
-	rows := [][]string{{"PATH", "STATE", "WHY"}}
-	version := map[string]string{}
-	for _, p := range doc.Plugins {
-		version[p.Path] = p.Version
-	}
-	for _, p := range doc.Paths {
-		why := p.Why
-		switch p.State {
-		case plugin.StateTaken:
-			why = version[p.Path]
-		case plugin.StateSearched, plugin.StateAbsent:
-			why = p.Source
-		}
-		rows = append(rows, []string{p.Path, p.State, why})
-	}
-	return c.Stdout.Columns(rows)
-}
-
-func runPluginInstall(ctx context.Context, b Build, c *command.Call) error {
-	plugins, err := catalogToChange(b, c)
-	if err != nil {
-		return err
-	}
-	p, err := plugins.Install(ctx, c.Arg(0))
-	if err != nil {
-		return err
-	}
-	if c.WantsJSON() {
-		return c.Print(plugin.ListDoc{Schema: plugin.SchemaPlugins, Plugins: []plugin.PluginDoc{p}, Paths: []plugin.PathDoc{}})
-	}
-	_, err = c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.File, p.Version, p.SHA256)
-	return err
-}
-
-// pluginPath resolves the command's argument, a path or a plugin name, to the plugin's executable.
-func pluginPath(e *env) (path string, found *plugin.Found, err error) {
-	what := e.call.Arg(0)
+// pluginPath resolves a path or a plugin name to the plugin's executable.
+func (e *env) pluginPath(what string) (path string, found *plugin.Found, err error) {
 	if strings.ContainsRune(what, filepath.Separator) {
 		path, err = filepath.Abs(what)
 		return path, nil, err
 	}
 	f, err := e.catalog.Lookup(what)
 	return f.Path, &f, err
-}
-
-func runPluginDescribe(ctx context.Context, e *env, c *command.Call) error {
-	path, found, err := pluginPath(e)
-	if err != nil {
-		return err
-	}
-	var d sdk.Description
-	if found != nil && found.Entry.File != "" {
-		d = found.Entry.Description // the lock file contains the description, so the plugin does not have to run
-	} else if d, _, err = e.catalog.Describe(ctx, path); err != nil {
-		return err
-	}
-	if c.WantsJSON() {
-		return c.Print(d)
-	}
-	return printDescription(c.Stdout, path, d)
-}
-
-func printDescription(out *command.Text, path string, d sdk.Description) error {
-	targets := strings.Join(d.Targets, ", ")
-	if targets == "" {
-		targets = "any system"
-	}
-	rows := [][]string{{"plugin", d.FileName() + " " + d.Version}, {"file", path}, {"summary", d.Summary},
-		{"protocols", strings.Join(d.Protocols, ", ")}, {"systems", targets}}
-	for i, c := range d.Commands {
-		label := ""
-		if i == 0 {
-			label = "may run"
-		}
-		rows = append(rows, []string{label, strings.Join(c, " ")})
-	}
-	return out.Columns(rows)
 }

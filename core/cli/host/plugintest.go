@@ -3,14 +3,14 @@ package host
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
 	"fleet.example/fleet/plugins/sdk"
@@ -18,19 +18,53 @@ import (
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
 )
 
-func runPluginTest(ctx context.Context, e *env, c *command.Call) error {
-	path, _, err := pluginPath(e)
+type pluginTestOptions struct {
+	plugin      string
+	destination destinationOptions
+	host        string
+	scope       string
+}
+
+func pluginTestCommand(b Build) *command.Command {
+	opts := new(pluginTestOptions)
+	return &command.Command{
+		Name:    "test",
+		Args:    "PLUGIN|FILE",
+		Summary: "run the conformance suite on a plugin",
+		Help: `Without --host, the plugin runs against this computer and changes nothing. The exit
+code is 1 if a check failed.
+
+With --host, the plugin runs against a machine over SSH, after the host key is
+confirmed. A service manager plugin registers, starts, stops and removes a test service
+there. The test service has its own name and no credential, and it needs an artifact for
+the machine's platform. fleet removes everything at the end. A probe changes nothing. A
+transport plugin carries SSH to the machine in every way that it supports; fleet
+provides the jump hosts and proxy commands for that.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.plugin},
+		Flags: slices.Concat(command.JSONFlags(false), opts.destination.flags(), command.Flags{
+			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
+			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
+		}),
+		Run: withEnv(b, opts.run),
+	}
+}
+
+func (opts *pluginTestOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	path, _, err := e.pluginPath(opts.plugin)
 	if err != nil {
 		return err
 	}
-	o := install.Options{Host: e.call.String("host"), SSH: e.sshFlags(), Scope: e.call.String("scope")}
-	if o.Confirm, err = confirmation(e.call); err != nil {
+	o := install.Options{Host: opts.host, SSH: opts.destination.ssh.Absolute(), Scope: opts.scope}
+	if o.Confirm, err = opts.destination.confirmation(c); err != nil {
+		return err
+	}
+	if err := checkScope(o.Scope); err != nil {
 		return err
 	}
 	var doc plugin.TestDoc
 	switch {
-	case o.Scope != "" && o.Scope != "user" && o.Scope != "system":
-		return fault.Usagef("--scope must be user or system, not %q", o.Scope)
 	case o.Host != "":
 		doc, err = e.testThere(ctx, path, o)
 	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
@@ -56,7 +90,7 @@ func (e *env) testHere(ctx context.Context, path string) (plugin.TestDoc, error)
 
 // testThere tests a plugin on a machine over SSH.
 func (e *env) testThere(ctx context.Context, path string, o install.Options) (plugin.TestDoc, error) {
-	h, err := e.findHost(ctx, o.Host)
+	h, err := operator.FindHost(ctx, e.call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
@@ -65,9 +99,8 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (pl
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
-	show := newProgress(e.call)
+	show := showProgress(e.call, in)
 	defer show.done()
-	in.Report, in.Notice, in.Sent = show.step, show.notice, show.sent
 	if e.call.Interactive() && !e.call.WantsJSON() {
 		in.Ask = show.ask(e.call)
 	}
@@ -113,21 +146,6 @@ func relay(host string, port int) string {
 		self = "fleet-host"
 	}
 	return fmt.Sprintf("'%s' plugin relay '%s' %d", strings.ReplaceAll(self, "'", `'\''`), host, port)
-}
-
-// runPluginRelay connects standard input and output to a TCP address, as an SSH proxy command does.
-func runPluginRelay(ctx context.Context, _ Build, c *command.Call) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(c.Arg(0), c.Arg(1)))
-	if err != nil {
-		return fault.New(fault.Unreachable, "unreachable", "%w", err)
-	}
-	defer conn.Close()
-	go func() { // this goroutine ends when standard input ends, or when the process ends
-		_, _ = io.Copy(conn, c.Stdin)
-		_ = conn.(*net.TCPConn).CloseWrite()
-	}()
-	_, err = io.Copy(c.Stdout.Raw(), conn)
-	return err
 }
 
 func (e *env) printTest(doc plugin.TestDoc) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
@@ -149,4 +150,13 @@ func (p *progress) ask(c *command.Call) func(context.Context, hostkey.SeenKey) (
 		p.done()
 		return question(ctx, m)
 	}
+}
+
+// showProgress makes the installer report its steps on standard error. The caller must call done.
+func showProgress(c *command.Call, installer *install.Env) *progress {
+	p := newProgress(c)
+	installer.Report = p.step
+	installer.Notice = p.notice
+	installer.Sent = p.sent
+	return p
 }

@@ -4,43 +4,81 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/proxy/proxyflag"
 	"fleet.example/fleet/core/wire"
 )
 
-func runProxyShow(ctx context.Context, e *env, c *command.Call) error {
-	return onAgentd(ctx, e, c, ProxySpec, nil, []string{"proxy", "show", "--json"}, proxyOutcome, nil)
+var proxySpec = fanout.Spec{Does: "read or change its proxy", Several: true, Linked: true}
+
+func proxyCommand(b Build) *command.Command {
+	return &command.Command{
+		Name:    "proxy",
+		Summary: "manage the proxy through which machines reach the plane",
+		Help: `The plane does not know the address of a proxy, so these commands connect over SSH.
+On this computer, fleet uses HTTPS_PROXY and NO_PROXY.`,
+		Sub: []*command.Command{proxyShowCommand(b), proxySetCommand(b)},
+	}
 }
 
-func runProxySet(ctx context.Context, e *env, c *command.Call) error {
-	choice, err := proxyflag.Read(c, true)
+func proxyShowCommand(b Build) *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "print the stored proxy of machines, without its password",
+		Max:     -1,
+		Flags:   command.JSONFlags(true).With(proxySpec.Flags()...),
+		Run:     withEnv(b, runProxyShow),
+	}
+}
+
+func runProxyShow(ctx context.Context, e *env, c *command.Call) error {
+	call := agentdCall{spec: proxySpec, args: []string{"proxy", "show", "--json"}, outcome: proxyOutcome}
+	return call.run(ctx, e, c)
+}
+
+type proxySetOptions struct {
+	proxy proxyflag.Options
+	force bool
+}
+
+func proxySetCommand(b Build) *command.Command {
+	opts := new(proxySetOptions)
+	return &command.Command{
+		Name:    "set",
+		Args:    "MACHINE…|SELECTOR --proxy URL",
+		Summary: "change the proxy of machines",
+		Help: `Each machine first tests the new setting, and keeps its old one if the plane does not
+answer. The agent uses the new setting at once. Sessions continue.`,
+		Max:   -1,
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags()),
+		Run:   withEnv(b, opts.run),
+	}
+}
+
+func (opts *proxySetOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	choice, err := opts.proxy.Read(c, true)
 	if err != nil {
 		return err
 	}
-	args, in := choice.Command()
-	if c.Bool("force") {
+	args, input := choice.Command()
+	if opts.force {
 		args = append(args, "--force")
 	}
-	return onAgentd(ctx, e, c, ProxySpec, in, append(args, "--json"), proxyOutcome, nil)
+	call := agentdCall{spec: proxySpec, args: append(args, "--json"), input: input, outcome: proxyOutcome}
+	return call.run(ctx, e, c)
 }
 
-func proxyOutcome(out []byte) (fanout.Outcome, error) {
+func proxyOutcome(out []byte, err error, _ bool) (fanout.Outcome, error) {
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
 	var doc wire.Proxy
 	if err := json.Unmarshal(out, &doc); err != nil || doc.Schema != wire.SchemaProxy {
 		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
 	}
 	return fanout.Outcome{Document: doc, Words: doc.Words()}, nil
-}
-
-// installProxy reads the proxy flags of fleet install.
-func installProxy(c *command.Call) (proxy.Choice, error) {
-	if c.String("hosts") == "-" && c.String("proxy-file") == "-" {
-		return proxy.Choice{}, fault.Usagef("--hosts - and --proxy-file - cannot both read standard input")
-	}
-	return proxyflag.Read(c, false)
 }

@@ -19,23 +19,23 @@ import (
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {
 	socket string   // path of the socket on which this process listens
-	own    []string // this process's output-related settings; see ours()
+	own    []string // this process's output-related settings; see processSettings()
 	planes planeclient.Connections
 }
 
 func (r *commands) run(ctx context.Context, c *server.Call) int {
 	self, err := os.Executable()
-	if err != nil || workstation.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(ours(c.Environ), r.own) {
+	if err != nil || workstation.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.own) {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
 	return cli.RunFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 
-// ours returns the process-wide settings that can affect a command's output: the environment variables that
+// processSettings returns the process-wide settings that can affect a command's output: the environment variables that
 // libraries read directly, and the modification time of /etc/localtime. fleet-host runs a command for a client
 // only if these settings are the same for both processes.
-func ours(environ []string) (out []string) {
+func processSettings(environ []string) (out []string) {
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {

@@ -17,9 +17,9 @@ import (
 type question func(ctx context.Context, lines ...string) (bool, error)
 
 // asker returns a function that calls pause() and then prompts the person. It returns nil if the
-// command must not prompt.
-func asker(c *command.Call, pause func()) question {
-	if !c.Interactive() || c.WantsJSON() || c.Bool("yes") {
+// command must not prompt. "yes" is the value of --yes.
+func asker(c *command.Call, yes bool, pause func()) question {
+	if !c.Interactive() || c.WantsJSON() || yes {
 		return nil
 	}
 	return func(ctx context.Context, lines ...string) (bool, error) {

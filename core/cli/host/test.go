@@ -8,24 +8,50 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-func runTest(ctx context.Context, e *env, c *command.Call) error {
-	if s := c.String("scope"); s != "" && s != "user" && s != "system" {
-		return fault.Usagef("--scope must be user or system, not %q", s)
+type testOptions struct {
+	host        string
+	destination destinationOptions
+	scope       string
+}
+
+func testCommand(b Build) *command.Command {
+	opts := new(testOptions)
+	return &command.Command{
+		Name:    "test",
+		Args:    "HOST",
+		Summary: "check whether the agent can be installed on a host",
+		Help: `The test changes nothing. Exit code 0 means that an install can succeed, once the host
+key is confirmed. Exit code 9 means that a step failed; its remedy is shown.
+
+The host key of HOST need not be confirmed yet. The host key of a jump host must be,
+because fleet logs in there: pin it with fleet trust, or confirm it with --fingerprint
+HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host key.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Flags:      command.JSONFlags(false).With(opts.destination.flags()...).With(scopeFlag(&opts.scope)),
+		Run:        withEnv(b, opts.run),
 	}
-	if err := checkSSH(c, destination(c)); err != nil {
+}
+
+func (opts *testOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	host := strings.TrimSpace(opts.host)
+	if err := checkScope(opts.scope); err != nil {
 		return err
 	}
-	by, err := confirmation(c)
+	if err := opts.destination.check(c, host); err != nil {
+		return err
+	}
+	by, err := opts.destination.confirmation(c)
 	if err != nil {
 		return err
 	}
-	h, err := e.findHost(ctx, destination(c))
+	h, err := opts.destination.find(ctx, c, host)
 	if err != nil {
 		return err
 	}
@@ -41,7 +67,7 @@ func runTest(ctx context.Context, e *env, c *command.Call) error {
 			}
 		}
 	}
-	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(c.String("scope"), h.Scope), e.runProbes)
+	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(opts.scope, h.Scope), e.runProbes)
 	if c.WantsJSON() {
 		if perr := c.Print(doc); perr != nil {
 			return perr

@@ -5,22 +5,57 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
 )
 
-func runTrust(ctx context.Context, e *env, c *command.Call) error {
-	if err := checkSSH(c, destination(c)); err != nil {
+type trustOptions struct {
+	host        string
+	destination destinationOptions
+}
+
+func trustCommand(b Build) *command.Command {
+	opts := new(trustOptions)
+	return &command.Command{
+		Name:    "trust",
+		Args:    "HOST",
+		Summary: "pin the host key of an SSH server",
+		Help: `fleet connects, shows the host key, and pins it when you confirm it: at the prompt,
+with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
+log in to HOST.
+
+Here and in test and ssh-config, HOST can be the name of a linked machine, unless
+your SSH configuration has a host of that name. ssh://NAME never means a machine.
+
+A pin belongs to a host, its port, and the jump hosts on the way to it. fleet first
+asks you to confirm the keys of jump hosts that are not pinned yet. To pin the new key
+of a jump host, name the jump host as HOST, and name the jump hosts before it with -J.
+Behind a proxyCommand, fleet trust ls shows the host as "via proxyCommand".
+
+fleet reads the known_hosts files of OpenSSH as evidence and never writes them. With
+--trust cert-authority, it pins the key in the host certificate, and does not check the
+certificate again.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Flags:      command.JSONFlags(false).With(opts.destination.flags()...),
+		Verbs:      []*command.Command{trustListCommand(b), trustRemoveCommand(b)},
+		Run:        withEnv(b, opts.run),
+	}
+}
+
+func (opts *trustOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	host := strings.TrimSpace(opts.host)
+	if err := opts.destination.check(c, host); err != nil {
 		return err
 	}
-	by, err := confirmation(c)
+	by, err := opts.destination.confirmation(c)
 	if err != nil {
 		return err
 	}
-	h, err := e.findHost(ctx, destination(c))
+	h, err := opts.destination.find(ctx, c, host)
 	if err != nil {
 		return err
 	}
@@ -31,47 +66,6 @@ func runTrust(ctx context.Context, e *env, c *command.Call) error {
 type trustDoc struct {
 	Schema string          `json:"schema"`
 	Pins   []hostkey.Entry `json:"pins"`
-}
-
-func runTrustList(_ context.Context, e *env, c *command.Call) error {
-	pins, err := e.pins.List()
-	if err != nil {
-		return err
-	}
-	if c.WantsJSON() {
-		if pins == nil {
-			pins = []hostkey.Entry{}
-		}
-		return c.Print(trustDoc{wire.SchemaTrust, pins})
-	}
-	var rows [][]string
-	for _, p := range pins {
-		for _, k := range p.Keys {
-			rows = append(rows, []string{hostkey.Place{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
-		}
-	}
-	return c.Stdout.Columns(rows)
-}
-
-// runTrustRemove removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
-func runTrustRemove(ctx context.Context, e *env, c *command.Call) error {
-	if err := checkSSH(c); err != nil {
-		return err
-	}
-	dest := c.Arg(0)
-	name, chain, _ := strings.Cut(dest, hostkey.Via)
-	if err := e.pins.Remove(ctx, hostkey.Place{Name: name, Chain: chain}); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
-		return err
-	}
-	h, err := e.findHost(ctx, dest)
-	if err != nil {
-		return err
-	}
-	place, err := e.placeOf(ctx, h)
-	if err != nil {
-		return err
-	}
-	return e.pins.Remove(ctx, place)
 }
 
 // placeOf returns the lookup key for a destination's pinned host key.

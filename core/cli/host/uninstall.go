@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -8,33 +9,78 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
 )
 
-// runUninstall implements `fleet uninstall`. It treats the argument as an SSH destination only if it contains @ or :,
-// or if a flag for SSH destinations is given, such as -p. A mistyped machine name therefore never makes fleet connect
-// to an unrelated host.
-func runUninstall(ctx context.Context, e *env, c *command.Call) error {
-	if strings.ContainsAny(c.Arg(0), "@:") || slices.ContainsFunc([]string{"F", "i", "J", "p", "o", "fingerprint", "trust", "scope"}, c.Given) {
-		return uninstallHost(ctx, e, c)
-	}
-	return onMachines(ctx, e, c, UninstallSpec, "uninstalled", (*install.Env).Uninstall)
+type uninstallOptions struct {
+	destination    destinationOptions
+	scope          string
+	acceptLostWork bool
 }
 
-func uninstallHost(ctx context.Context, e *env, c *command.Call) error {
-	filter, err := fanout.Filter(c)
-	if err != nil {
+var uninstallSpec = fanout.Spec{Does: "uninstall", Several: true, Linked: true, Destructive: true}
+
+func uninstallCommand(b Build) *command.Command {
+	opts := new(uninstallOptions)
+	return &command.Command{
+		Name:    "uninstall",
+		Args:    "MACHINE…|SELECTOR|HOST",
+		Summary: "remove the agent from machines, and delete them at the plane",
+		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
+
+With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
+argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
+--fingerprint, --trust or --scope.
+
+fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
+with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
+workspaces with everything in them, including commits that were not pushed, and runs no
+cleanup scripts. It keeps the files of workspaces that were created with --root. The
+commands of running sessions continue, but nobody can reach them.`,
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), command.Flags{
+			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
+		}),
+		Run: withEnv(b, opts.run),
+	}
+}
+
+// hostFlags returns the flags that apply only to a HOST.
+func (opts *uninstallOptions) hostFlags() command.Flags {
+	return opts.destination.flags().With(scopeFlag(&opts.scope))
+}
+
+// run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
+// such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
+func (opts *uninstallOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	if strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != "" {
+		return opts.uninstallHost(ctx, e, c)
+	}
+	return changeMachines(ctx, e, c, uninstallSpec, "uninstalled", opts.uninstallMachine)
+}
+
+func (opts *uninstallOptions) uninstallMachine(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	in.AcceptLostWork = opts.acceptLostWork
+	return in.Uninstall(ctx, link)
+}
+
+func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env, c *command.Call) error {
+	if _, err := fanout.Filter(c); err != nil {
 		return err
 	}
-	if len(c.Args) != 1 || filter != (wire.MachineFilter{}) || slices.ContainsFunc([]string{"all", "parallel", "max-failed", "dry-run"}, c.Given) {
+	// These are the flags that select and pace machines, without --yes.
+	forMachines := fanout.Spec{}.Flags()
+	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" {
 		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --parallel, --max-failed or --dry-run")
 	}
-	o := install.Options{Host: destination(c), SSH: e.sshFlags(), Scope: c.String("scope")}
-	if o.Confirm, err = confirmation(c); err != nil {
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.ssh.Absolute(), Scope: opts.scope}
+	var err error
+	if o.Confirm, err = opts.destination.confirmation(c); err != nil {
 		return err
 	}
-	if err := checkInstall(c, o, ""); err != nil {
+	if err := cmp.Or(checkScope(o.Scope), opts.destination.check(c, o.Host)); err != nil {
 		return err
 	}
 	p, client, err := e.plane()
@@ -47,19 +93,19 @@ func uninstallHost(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	show := newProgress(c)
-	in.Report, in.Notice, in.AcceptLostWork = show.step, show.notice, c.Bool("accept-lost-work")
+	in.AcceptLostWork = opts.acceptLostWork
+	progress := showProgress(c, in)
 	if c.Interactive() && !c.WantsJSON() {
-		in.Ask = show.ask(c)
+		in.Ask = progress.ask(c)
 	}
 	doc, err := in.UninstallHost(ctx, o)
-	show.done()
+	progress.done()
 	if c.WantsJSON() {
-		if printErr := c.Print(doc); printErr != nil {
-			return printErr
-		}
-	} else if err == nil {
-		_, err = c.Stdout.Printf("%s  uninstalled\n", o.Host)
+		return cmp.Or(c.Print(doc), err)
 	}
+	if err != nil {
+		return err
+	}
+	_, err = c.Stdout.Printf("%s  uninstalled\n", o.Host)
 	return err
 }

@@ -41,7 +41,7 @@ expired. An interrupted order was started, but its result is not known.`,
 		}}
 }
 
-const OrderIDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
+const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
 // onOrder finds the order that the first argument names, and calls f() with it.
 func onOrder(ctx context.Context, c *command.Call, f func(*operator.Plane, *planeclient.Client, wire.OrderRecord) error) error {
@@ -66,7 +66,7 @@ func findOrder(ctx context.Context, p *operator.Plane, client *planeclient.Clien
 		id = machine
 	}
 	if !wire.IsOrderID(id) {
-		return none, fault.Usagef("%q is not the ID of an order: %s", id, OrderIDForm)
+		return none, fault.Usagef("%q is not the ID of an order: %s", id, IDForm)
 	}
 	if named {
 		machine, err := orderMachine(ctx, p, client, machine)

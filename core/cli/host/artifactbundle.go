@@ -17,6 +17,34 @@ import (
 	"fleet.example/fleet/core/planeclient"
 )
 
+type artifactBundleOptions struct {
+	goos, goarch string
+	out          string
+	signersFile  string
+}
+
+func artifactBundleCommand(b Build) *command.Command {
+	opts := new(artifactBundleOptions)
+	return &command.Command{
+		Name:    "bundle",
+		Summary: "write one file that enrolls or updates a machine without SSH",
+		Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
+keys. It contains no secret, and works for any number of machines. The command prints
+the SHA-256 of the file, as sha256sum does.
+
+Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
+machine shows a code for fleet approve. On an installed machine, agentd update
+fleet-join.sh updates the agent.`,
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
+			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64 or arm64"),
+			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
+			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"),
+		),
+		Run: withEnv(b, opts.run),
+	}
+}
+
 const schemaBundle = "fleet.artifact-bundle/v1"
 
 // bundleDoc is the JSON document with the schema fleet.artifact-bundle/v1.
@@ -31,8 +59,8 @@ type bundleDoc struct {
 	CAPin   string `json:"ca_pin"`
 }
 
-func runArtifactBundle(ctx context.Context, e *env, c *command.Call) error {
-	out := c.String("out")
+func (opts *artifactBundleOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	out := opts.out
 	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
@@ -41,13 +69,13 @@ func runArtifactBundle(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
-	if b.Signers, err = bundleSigners(c, p); err != nil {
+	if b.Signers, err = bundleSigners(opts.signersFile, p); err != nil {
 		return err
 	}
 	if b.ArtifactSigners, err = e.signers(); err != nil {
 		return err
 	}
-	if b.Artifact, err = artifact.Find(e.artifactDirs(), c.String("os"), c.String("arch"), b.ArtifactSigners); err != nil {
+	if b.Artifact, err = artifact.Find(e.artifactDirs(), opts.goos, opts.goarch, b.ArtifactSigners); err != nil {
 		return err
 	}
 	if b.Pin, err = currentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
@@ -71,9 +99,9 @@ func runArtifactBundle(ctx context.Context, e *env, c *command.Call) error {
 }
 
 // bundleSigners returns the keys in --signers, or else the key with which the person logged in.
-func bundleSigners(c *command.Call, p *operator.Plane) (artifact.Signers, error) {
+func bundleSigners(file string, p *operator.Plane) (artifact.Signers, error) {
 	keys := []byte(p.PublicKey())
-	if file := c.String("signers"); file != "" {
+	if file != "" {
 		var err error
 		if keys, err = readSigners(file); err != nil {
 			return nil, err

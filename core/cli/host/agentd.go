@@ -1,0 +1,47 @@
+package host
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+)
+
+// agentdCall is a command of agentd that fleet runs over SSH on each selected machine.
+type agentdCall struct {
+	spec  fanout.Spec
+	args  []string
+	input []byte
+	// outcome converts the command's output, or its error, to the result for one machine. "many" is true if the command
+	// line can select more than one machine.
+	outcome func(out []byte, err error, many bool) (fanout.Outcome, error)
+	// table, if set, prints the successful results together.
+	table func([]fanout.Done) error
+}
+
+func (call agentdCall) run(ctx context.Context, e *env, c *command.Call) error {
+	sel, err := call.spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := sel.Machines(ctx, c, fanout.Linked)
+	if err != nil {
+		return err
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return err
+	}
+	installer, err := e.installer(p, nil)
+	if err != nil {
+		return err
+	}
+	return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+		if o.Link == nil {
+			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
+		}
+		out, err := installer.Agentd(ctx, *o.Link, call.input, call.args...)
+		return call.outcome(out, err, sel.Many())
+	}, call.table)
+}

@@ -1,0 +1,25 @@
+package host
+
+import (
+	"bufio"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+)
+
+// confirm asks a question on the terminal. It returns true only for the answers yes and y.
+func confirm(ctx context.Context, c *command.Call, question string) (bool, error) {
+	c.Stderr.Printf("%s", question)
+	answer := make(chan string, 1)
+	go func() { // this goroutine ends when the person has typed a line, or when the program ends
+		line, _ := bufio.NewReader(c.Stdin).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case a := <-answer:
+		return a == "yes" || a == "y", nil
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}

@@ -1,0 +1,92 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+type hostLinkOptions struct {
+	machine, host string
+	destination   destinationOptions
+}
+
+func hostLinkCommand(b Build) *command.Command {
+	opts := new(hostLinkOptions)
+	return &command.Command{
+		Name:    "link",
+		Args:    "MACHINE HOST",
+		Summary: "record the SSH destination of a machine",
+		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
+SSH authenticated, the pinned host key, and the plane's record for the agent there.`,
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.machine, &opts.host},
+		Flags:      command.JSONFlags(false).With(opts.destination.sshFlags()...),
+		Run:        withEnv(b, opts.run),
+	}
+}
+
+func (opts *hostLinkOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	if err := opts.destination.check(c, opts.host); err != nil {
+		return err
+	}
+	p, client, err := e.plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	in, err := e.installer(p, client)
+	if err != nil {
+		return err
+	}
+	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	if err != nil {
+		return err
+	}
+	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.ssh.Absolute())
+	return c.Show(linkDoc{wire.SchemaLink, l}, err, func() error {
+		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
+		for _, old := range attachedElsewhere(ctx, c, l) {
+			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
+		}
+		return nil
+	})
+}
+
+// attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
+// destination.
+func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []wire.MuxConnection {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	o, err := mux.OptionsOf(c)
+	if err != nil {
+		return nil
+	}
+	s, err := mux.Running(ctx, o)
+	if s == nil || err != nil {
+		return nil
+	}
+	a, err := s.AskAsIs(ctx, mux.Hello{Op: mux.OpStatus})
+	if err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(a.Mux.Connections, func(w wire.MuxConnection) bool {
+		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.Machine)
+	})
+}
+
+// linkDoc is the JSON document with the schema fleet.link/v1.
+type linkDoc struct {
+	Schema string `json:"schema"`
+	operator.Link
+}

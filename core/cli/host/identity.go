@@ -1,0 +1,34 @@
+package host
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+)
+
+// identityOptions holds the flags that name and label a machine that is admitted.
+type identityOptions struct {
+	name   string
+	labels []string
+}
+
+func (o *identityOptions) flags() command.Flags {
+	return command.Flags{
+		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: its host name)"),
+		command.Strings(&o.labels, "label", "label `K=V`; may be given more than once"),
+	}
+}
+
+func (o *identityOptions) parseLabels() (map[string]string, error) {
+	out := map[string]string{}
+	for _, a := range o.labels {
+		k, v, ok := strings.Cut(a, "=")
+		if !ok || wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
+			return nil, fault.Usagef("label %q is not KEY=VALUE", a)
+		}
+		out[k] = v
+	}
+	return out, nil
+}

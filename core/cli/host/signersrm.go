@@ -1,0 +1,62 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/ssh/hostkey"
+)
+
+type signersRemoveOptions struct {
+	fingerprints []string
+}
+
+func signersRemoveCommand(b Build) *command.Command {
+	opts := new(signersRemoveOptions)
+	return &command.Command{
+		Name:    "rm",
+		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
+		Summary: "remove a signer from machines",
+		Help:    "Orders that the key signed are refused from now on, including those that are already waiting.",
+		Max:     -1,
+		Flags:   signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")),
+		Run:     withEnv(b, opts.run),
+	}
+}
+
+func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	if len(opts.fingerprints) == 0 {
+		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
+	}
+	for _, k := range opts.fingerprints {
+		if err := hostkey.CheckFingerprint(k); err != nil {
+			return fault.Usagef("--key: %s", err)
+		}
+	}
+	call := agentdCall{spec: signersSpec, args: append([]string{"signers", "rm"}, opts.fingerprints...), outcome: opts.outcome}
+	return call.run(ctx, e, c)
+}
+
+// outcome does not report a machine that lacks a key as failed, if the key is removed from several machines.
+func (opts *signersRemoveOptions) outcome(_ []byte, err error, many bool) (fanout.Outcome, error) {
+	switch missing := missingSigners(err); {
+	case err != nil && (missing == 0 || !many):
+		return fanout.Outcome{}, err
+	case missing == len(opts.fingerprints):
+		return fanout.Outcome{Words: "nothing to remove"}, nil
+	}
+	return fanout.Outcome{Words: "does not accept " + strings.Join(opts.fingerprints, ", ") + " any more"}, nil
+}
+
+// missingSigners returns the number of keys that `agentd signers rm` reports in err as not found. agentd has still
+// removed the other keys in that case. Any other error says nothing about the keys, so the result is 0.
+func missingSigners(err error) int {
+	if f := fault.Of(err); err != nil && f.Exit == fault.NotFound && strings.HasPrefix(f.Msg, "not a signer of this machine: ") {
+		return strings.Count(f.Msg, "SHA256:")
+	}
+	return 0
+}

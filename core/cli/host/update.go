@@ -1,0 +1,99 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+type updateOptions struct {
+	wait       bool
+	timeout    time.Duration
+	timeoutSet bool
+}
+
+var updateSpec = fanout.Spec{Does: "update", Several: true, Linked: true}
+
+func updateCommand(b Build) *command.Command {
+	opts := new(updateOptions)
+	return &command.Command{
+		Name:    "update",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "update the agent on machines",
+		Help: `The machine gets the version that this fleet has. The previous version stays there for
+fleet rollback. If the new version does not check in, the machine returns to the
+previous one by itself. While sessions run on a machine, its update is deferred;
+--wait waits until they end.
+
+fleet also updates machines automatically. When you connect to a machine that runs an
+older version, the process that shares SSH connections (fleet help mux) updates it
+after its sessions, forwards and copies end. The next command reports the update on
+standard error, and fleet mux status shows it. An automatic update never installs a
+version that failed on the machine, that was rolled back, or that fleet cannot compare
+with the current one. fleet update does.
+
+--updates notice only reports that a newer version exists, and --updates never turns
+automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), command.Flags{
+			command.Bool(&opts.wait, "wait", "wait until no session runs"),
+			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").WasSet(&opts.timeoutSet),
+		}),
+		Run: withEnv(b, opts.run),
+	}
+}
+
+func (opts *updateOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	if opts.timeoutSet && !opts.wait {
+		return fault.Usagef("--timeout needs --wait")
+	}
+	return changeMachines(ctx, e, c, updateSpec, "updated", opts.update)
+}
+
+func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	if !opts.wait {
+		return in.Update(ctx, link)
+	}
+	return whenIdle(ctx, in, opts.timeout, func(ctx context.Context) (*wire.Install, error) { return in.Update(ctx, link) })
+}
+
+// deferredEvery is how often fleet retries an update that is deferred because sessions are running.
+const deferredEvery = 3 * time.Second
+
+// whenIdle calls do() to update a machine. It retries while the update is deferred because of running sessions,
+// for at most "limit" unless that is 0. It prints the reason for waiting once, and hides the steps of the retries.
+func whenIdle(ctx context.Context, in *install.Env, limit time.Duration, do func(context.Context) (*wire.Install, error)) (*wire.Install, error) {
+	report := in.Report
+	waiting := false
+	in.Report = func(s wire.Step) {
+		if s.Name == "idle" {
+			if s.Status == wire.StepFailed {
+				return // do not print the step, because the command's error repeats its text
+			}
+			waiting = false
+		}
+		if !waiting {
+			report(s)
+		}
+	}
+	for end := time.Now().Add(limit); ; {
+		doc, err := do(ctx)
+		if err == nil || fault.Of(err).Code != wire.CodeDeferred || limit > 0 && time.Now().After(end) {
+			return doc, err
+		}
+		if !waiting {
+			waiting = true
+			report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
+		}
+		if !pause(ctx, deferredEvery) {
+			return doc, err
+		}
+	}
+}
