@@ -39,6 +39,7 @@ import (
 )
 
 func enrollCommand(version string) *command.Command {
+	proxyOptions := new(proxyflag.Options)
 	return &command.Command{Name: "enroll", Summary: "show a short code, wait until a person approves it, and install the agent",
 		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
 bundle runs this command. You can also run it from an unpacked artifact.
@@ -50,7 +51,7 @@ agent then gets its credential, is registered as a service and checks in.
 The scope is system for root, and user for any other account. After an interruption,
 run the command again to finish. An admitted machine needs no second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
-		Flags: append(proxyflag.With(command.JSONFlags(true)),
+		Flags: command.JSONFlags(true).With(proxyOptions.Flags()...).With(
 			command.String(nil, "plane", "", "the plane's `URL`"),
 			command.String(nil, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
 			command.String(nil, "artifact-signers", "", "`FILE` with the public keys that verify artifacts"),
@@ -61,7 +62,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.Bool(nil, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(nil, "no-qr", "do not show a QR code of the URL"),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version) }}
+		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version, proxyOptions) }}
 }
 
 // schemaEnroll is the schema of the document that the command prints when it is done. With --jsonl, the command
@@ -98,7 +99,7 @@ type enrolling struct {
 	doc      enrollDoc
 }
 
-func runEnroll(ctx context.Context, c *command.Call, version string) error {
+func runEnroll(ctx context.Context, c *command.Call, version string, proxyOptions *proxyflag.Options) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	e := &enrolling{Call: c, version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
@@ -109,7 +110,7 @@ func runEnroll(ctx context.Context, c *command.Call, version string) error {
 	if e.planeURL, err = wire.PlaneURL(c.String("plane")); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
-	choice, err := proxyflag.Read(c, false)
+	choice, err := proxyOptions.Read(c, false)
 	if err != nil {
 		return err
 	}

@@ -18,12 +18,18 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type proxySetOptions struct {
+	proxy proxyflag.Options
+	force bool
+}
+
 func proxyCommand() *command.Command {
+	set := new(proxySetOptions)
 	return &command.Command{Name: "proxy", Summary: "manage the proxy through which this machine reaches the plane",
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, store it, and use it at once",
-				Flags: append(proxyflag.With(command.JSONFlags(false)), proxyflag.Force()), Run: inDirs(setProxy)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.Force(&set.force)), Run: inDirs(set.run)},
 			{Name: "detect", Summary: "store the proxy from this login's environment, unless a person chose another setting", Run: inDirs(detectProxy)},
 		}}
 }
@@ -45,12 +51,12 @@ func proxyDoc(s *proxy.Setting, d place.Dirs) wire.Proxy {
 	return wire.Proxy{Schema: wire.SchemaProxy, Stored: true, URL: s.Address(), NoProxy: s.NoProxy, Used: s.Address() != "" && (p == nil || s.UsedFor(p.URL))}
 }
 
-func setProxy(ctx context.Context, c *command.Call, d place.Dirs) error {
-	choice, err := proxyflag.Read(c, true)
+func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+	choice, err := opts.proxy.Read(c, true)
 	if err != nil {
 		return err
 	}
-	if err := planProxy(ctx, c, d, choice).store(ctx, c.Bool("force")); err != nil {
+	if err := planProxy(ctx, c, d, choice).store(ctx, opts.force); err != nil {
 		return err
 	}
 	return showProxy(ctx, c, d)

@@ -15,43 +15,51 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type orderListOptions struct {
+	state                    string
+	machine, submitter       string
+	machineSet, submitterSet bool
+	since                    time.Duration
+}
+
 func orderListCommand() *command.Command {
+	opts := new(orderListOptions)
 	return &command.Command{Name: "ls", Summary: "list orders, the latest first",
 		Help: `You see the orders that you submitted and those for your machines. An owner of the plane sees
 all orders. The plane keeps an order for 30 days after it has ended.
 
 STATE names in parentheses what an order waits for, or why it did not run.`,
 		Flags: append(append(command.JSONFlags(true),
-			command.Choice(nil, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
-			command.String(nil, "machine", "", "only orders for `MACHINE`"),
-			command.String(nil, "submitter", "", "only orders that `PERSON` submitted"),
-			command.Duration(nil, "since", 0, "only orders that were submitted within the last `D`")), fanout.SelectFlags()...),
-		Run: orderList}
+			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
+			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").WasSet(&opts.machineSet),
+			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").WasSet(&opts.submitterSet),
+			command.Duration(&opts.since, "since", 0, "only orders that were submitted within the last `D`")), fanout.SelectFlags()...),
+		Run: opts.run}
 }
 
-func orderList(ctx context.Context, c *command.Call) error {
+func (opts *orderListOptions) run(ctx context.Context, c *command.Call) error {
 	machines, err := fanout.Filter(c)
 	if err != nil {
 		return err
 	}
 	selected := machines != (wire.MachineFilter{})
-	f := wire.OrderFilter{State: c.String("state"), Submitter: c.String("submitter")}
+	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter}
 	switch {
-	case c.IsSet("machine") && selected:
+	case opts.machineSet && selected:
 		return fault.Usagef("--machine and selectors exclude each other")
-	case c.IsSet("submitter") && wire.CheckName(f.Submitter) != nil:
+	case opts.submitterSet && wire.CheckName(f.Submitter) != nil:
 		return fault.Usagef("--submitter %q: %s", f.Submitter, wire.ErrName)
 	}
-	if d := c.Span("since"); d > 0 {
-		f.Since.Time = time.Now().Add(-d)
+	if opts.since > 0 {
+		f.Since.Time = time.Now().Add(-opts.since)
 	}
 	p, client, err := operator.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if c.IsSet("machine") {
-		if f.Machine, err = orderMachine(ctx, p, client, c.String("machine")); err != nil {
+	if opts.machineSet {
+		if f.Machine, err = orderMachine(ctx, p, client, opts.machine); err != nil {
 			return err
 		}
 	}

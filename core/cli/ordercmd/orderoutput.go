@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )
@@ -24,18 +23,23 @@ still runs, fleet follows its output until the end. An interrupt ends only this 
 
 With MACHINE/ID, fleet does not need the plane. The machine keeps the output as long as that
 of other sessions: see fleet help attach.`,
-		Run: func(ctx context.Context, c *command.Call) error {
-			machine, id, named := strings.Cut(c.Arg(0), "/")
-			if !named || !wire.IsOrderID(id) || fanout.CheckWord(machine) != nil {
-				return onOrder(ctx, c, func(_ *operator.Plane, _ *planeclient.Client, o wire.OrderRecord) error {
-					if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
-						return noOutput(o)
-					}
-					return orderOutput(ctx, c, via, o.Machine, o.ID)
-				})
-			}
-			return orderOutput(ctx, c, via, machine, id)
-		}}
+		Run: func(ctx context.Context, c *command.Call) error { return runOrderOutput(ctx, c, via) }}
+}
+
+func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach) error {
+	machine, id, named := strings.Cut(c.Arg(0), "/")
+	if named && wire.IsOrderID(id) && fanout.CheckWord(machine) == nil {
+		return orderOutput(ctx, c, via, machine, id)
+	}
+	client, o, err := lookUp(ctx, c, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+		return noOutput(o)
+	}
+	return orderOutput(ctx, c, via, o.Machine, o.ID)
 }
 
 func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, machine, id string) error {
@@ -43,32 +47,35 @@ func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, machine,
 	if err != nil {
 		return err
 	}
-	return reach.WithAgentOf(ctx, fanout.Alone(c, m), via, func(o *fanout.One, t reach.Target, a *agentclient.Client) error {
-		list, err := a.Sessions(ctx)
-		if err != nil {
-			return err
+	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range list.Sessions {
+		if s.Order != id {
+			continue
 		}
-		for _, s := range list.Sessions {
-			if s.Order != id {
-				continue
-			}
-			err := attach.Run(ctx, o, t, attach.Streams{Session: &s.ID}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-				exit, _, err := a.Attach(ctx, s.ID, 0, at)
-				return exit, err
-			})
-			if errors.As(err, new(*command.Exit)) {
-				return nil // the order's exit code does not matter, because the person asked only for the output
-			}
-			return err
+		err := attach.Run(ctx, agent.One, agent.Target, attach.Streams{Session: &s.ID}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
+			exit, _, err := agent.Attach(ctx, s.ID, 0, at)
+			return exit, err
+		})
+		if errors.As(err, new(*command.Exit)) {
+			return nil // the order's exit code does not matter, because the person asked only for the output
 		}
-		if _, client, err := operator.Connect(c); err == nil {
-			defer client.Close()
-			if o, err := client.Order(ctx, m.ID, id); err == nil {
-				return noOutput(o)
-			}
+		return err
+	}
+	if _, client, err := operator.Connect(c); err == nil {
+		defer client.Close()
+		if o, err := client.Order(ctx, m.ID, id); err == nil {
+			return noOutput(o)
 		}
-		return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), id)
-	})
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), id)
 }
 
 // noOutput returns the error for an order that has no session on its machine.

@@ -8,36 +8,46 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
+type orderWaitOptions struct {
+	order   string
+	timeout time.Duration
+}
+
 func orderWaitCommand() *command.Command {
+	opts := new(orderWaitOptions)
 	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait until an order has ended", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
 		Help: `The exit code is that of the command, or 255 if the command did not run or fleet itself failed.
 An interrupt ends only this command. The order stays.`,
-		Flags: append(command.JSONFlags(false), command.Duration(nil, "timeout", 0, "give up after `D`; 0 means no limit")),
-		Run: func(ctx context.Context, c *command.Call) error {
-			return onOrder(ctx, c, func(_ *operator.Plane, client *planeclient.Client, o wire.OrderRecord) error {
-				argv := o.Argv
-				o, err := AwaitOrder(ctx, client, o, c.Span("timeout"), 1)
-				if err != nil {
-					return err
-				}
-				o.Argv = argv
-				if c.WantsJSON() {
-					if err := printOrder(c, o); err != nil {
-						return err
-					}
-				}
-				exit, err := OrderExit(o)
-				if err == nil && exit != 0 {
-					err = &command.Exit{Status: exit}
-				}
-				return err
-			})
-		}}
+		Flags:      append(command.JSONFlags(false), command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
+		Positional: []*string{&opts.order},
+		Run:        opts.run}
+}
+
+func (opts *orderWaitOptions) run(ctx context.Context, c *command.Call) error {
+	client, o, err := lookUp(ctx, c, opts.order)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ended, err := AwaitOrder(ctx, client, o, opts.timeout, 1)
+	if err != nil {
+		return err
+	}
+	ended.Argv = o.Argv
+	if c.WantsJSON() {
+		if err := printOrder(c, ended); err != nil {
+			return err
+		}
+	}
+	exit, err := OrderExit(ended)
+	if err == nil && exit != 0 {
+		return &command.Exit{Status: exit}
+	}
+	return err
 }
 
 // AwaitOrder polls the plane until the order ends or the time limit expires. A limit of 0 means no limit.

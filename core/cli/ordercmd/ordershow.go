@@ -1,0 +1,72 @@
+package ordercmd
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+func orderShowCommand(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Args:    "ORDER",
+		Summary: "show one order",
+		Help: `The plane does not know the command of an order. The computer on which the order was submitted keeps the
+command for 30 days. Another computer can read the command from the machine over SSH if it has a link to the machine.
+The machine keeps up to 8 KiB of the command until it removes the order's output.`,
+		Min:   1,
+		Max:   1,
+		Flags: command.JSONFlags(false),
+		Run:   func(ctx context.Context, c *command.Call) error { return runOrderShow(ctx, c, via) },
+	}
+}
+
+func runOrderShow(ctx context.Context, c *command.Call, via reach.Reach) error {
+	client, o, err := lookUp(ctx, c, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if len(o.Argv) == 0 && o.StartedAt != nil {
+		err := askForCommand(ctx, c, via, &o)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			c.Notef("cannot ask the machine for the command of the order: %s", err)
+		}
+	}
+	return printOrder(c, o)
+}
+
+// askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
+// is short, because the machine may be offline.
+func askForCommand(ctx context.Context, c *command.Call, via reach.Reach, o *wire.OrderRecord) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	m, err := via.Find(ctx, c, o.Machine)
+	if err != nil || m.Link == nil {
+		return nil // the machine was deleted, or has no SSH link
+	}
+	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == o.ID }); i >= 0 {
+		o.ArgvCut = list.Sessions[i].ArgvCut
+		for _, word := range list.Sessions[i].Argv {
+			o.Argv = append(o.Argv, wire.Exact(word))
+		}
+	}
+	return nil
+}
