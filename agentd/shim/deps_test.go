@@ -32,6 +32,9 @@ func TestAgentLinksNoPluginRuntime(t *testing.T) {
 	}
 	for p := range strings.Lines(string(out)) {
 		p = strings.TrimSpace(p)
+		if p == "fleet.example/fleet/plugins/sdk/floor" { // only constants, which agentd shares with the probe
+			continue
+		}
 		if strings.HasPrefix(p, "google.golang.org/") || strings.Contains(p, "x/crypto/ssh/agent") || strings.Contains(p, "pkg/sftp") || strings.Contains(p, "go-plugin") ||
 			strings.HasPrefix(p, "fleet.example/fleet/planed") || strings.HasPrefix(p, "fleet.example/fleet/plugins") {
 			t.Errorf("agentd links %s", p)
