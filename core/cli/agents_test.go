@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -39,7 +40,7 @@ func newAgents(t *testing.T) *fakeAgents {
 	a := &fakeAgents{fakePlane: newFake(t)}
 	a.machines = a.machines[:1:1]
 	for i, name := range []string{"db-9", "web-2"} {
-		m := sampleMachines()[0]
+		m := clitest.Machines()[0]
 		m.ID, m.Name = strings.Replace(idWeb, "aaa", fmt.Sprintf("bb%d", i+2), 1), name
 		a.machines = append(a.machines, m)
 	}
@@ -59,14 +60,14 @@ func newAgents(t *testing.T) *fakeAgents {
 	mux.HandleFunc("POST "+wire.PathUndrain, status("running"))
 	mux.HandleFunc("GET "+wire.PathSessions, func(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(wire.Sessions{Schema: wire.SchemaSessions, Sessions: []wire.Session{
-			{ID: "s_aaaaaaaaaa", Machine: r.Header.Get("Authorization")[len("Bearer "):], Argv0: "make", State: wire.SessionRunning, StartedAt: *at("2026-01-02T03:04:05Z"), UptimeS: 90, Clients: 1, PID: 7},
-			{ID: "s_bbbbbbbbbb", Argv0: "a-program-with-a-name-that-goes-on-and-on", State: wire.SessionExited, StartedAt: *at("2026-01-02T03:04:05Z"), UptimeS: 3, Exit: &wire.SessionExit{Code: 137, Signal: "KILL", At: *at("2026-01-02T03:04:08Z")}}}})
+			{ID: "s_aaaaaaaaaa", Machine: r.Header.Get("Authorization")[len("Bearer "):], Argv0: "make", State: wire.SessionRunning, StartedAt: *clitest.At("2026-01-02T03:04:05Z"), UptimeS: 90, Clients: 1, PID: 7},
+			{ID: "s_bbbbbbbbbb", Argv0: "a-program-with-a-name-that-goes-on-and-on", State: wire.SessionExited, StartedAt: *clitest.At("2026-01-02T03:04:05Z"), UptimeS: 3, Exit: &wire.SessionExit{Code: 137, Signal: "KILL", At: *clitest.At("2026-01-02T03:04:08Z")}}}})
 	})
 	mux.HandleFunc("GET "+wire.PathLogs, func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "last %s\nand\xff", r.FormValue("n")) })
 	files := []wire.FileInfo{
-		{Name: "notes.txt", Path: "/home/deploy/notes.txt", Type: wire.FileRegular, Size: 1234, Mode: "0644", UID: 1000, GID: 1000, ModifiedAt: *at("2026-01-02T03:04:05Z"), ETag: "0a1b2c"},
-		{Name: "\xff", Path: "/home/deploy/\xff", Type: wire.FileFIFO, Mode: "0600", UID: 1000, GID: 100, ModifiedAt: *at("2026-01-02T03:04:05Z"), ETag: "0a1b2d"},
-		{Name: "current", Path: "/home/deploy/current", Type: wire.FileSymlink, Size: 8, Mode: "0777", ModifiedAt: *at("2026-01-02T03:04:05Z"), Target: "releases", ETag: "0a1b2e"},
+		{Name: "notes.txt", Path: "/home/deploy/notes.txt", Type: wire.FileRegular, Size: 1234, Mode: "0644", UID: 1000, GID: 1000, ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), ETag: "0a1b2c"},
+		{Name: "\xff", Path: "/home/deploy/\xff", Type: wire.FileFIFO, Mode: "0600", UID: 1000, GID: 100, ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), ETag: "0a1b2d"},
+		{Name: "current", Path: "/home/deploy/current", Type: wire.FileSymlink, Size: 8, Mode: "0777", ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), Target: "releases", ETag: "0a1b2e"},
 	}
 	mux.HandleFunc("GET "+wire.PathFiles+"{path...}", func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
@@ -177,7 +178,7 @@ func TestOutputOfAgentCommandsMatchesGoldenFiles(t *testing.T) {
 					t.Errorf("%d characters: %s", n, l)
 				}
 			}
-			golden(t, name, got)
+			clitest.Golden(t, name, got)
 		})
 	}
 }

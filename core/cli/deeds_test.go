@@ -1,7 +1,6 @@
 package cli_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,13 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
-	"fleet.example/fleet/core/cli/ask"
-	"fleet.example/fleet/core/cli/localcmd"
-	"fleet.example/fleet/core/cli/planecmd"
-	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
@@ -34,7 +28,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 		words  string // part of the expected error; "": the chain is valid
 	}{
 		"nothing":   {func(*fakePlane) {}, ""},
-		"grown":     {func(p *fakePlane) { p.audit = chain(5) }, ""},
+		"grown":     {func(p *fakePlane) { p.audit = clitest.AuditChain(5) }, ""},
 		"altered":   {func(p *fakePlane) { p.audit[1].Actor = "person:eve" }, "entry 2 was changed"},
 		"detail":    {func(p *fakePlane) { p.audit[1].Detail["to"] = "x" }, "entry 2 was changed"},
 		"removed":   {func(p *fakePlane) { p.audit = slices.Delete(p.audit, 1, 2) }, "found entry 3 instead of entry 2"},
@@ -249,12 +243,12 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 // A write of links.json allocates memory for every link, so the allocations show how often the file is written.
 func TestImportWritesLinksOnce(t *testing.T) {
 	const n = 500
-	f, doc := newFake(t), localcmd.LinksDoc{Schema: wire.SchemaLinks}
+	f := newFake(t)
+	var links []operator.Link
 	for i := range n {
-		doc.Links = append(doc.Links, operator.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
+		links = append(links, operator.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
 	}
-	doc.Plane = f.URL
-	text, _ := json.Marshal(doc)
+	text, _ := json.Marshal(map[string]any{"schema": wire.SchemaLinks, "plane": f.URL, "links": links})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	_, errOut, _ := f.runWith(string(text), "host", "import")
@@ -262,93 +256,4 @@ func TestImportWritesLinksOnce(t *testing.T) {
 	if links, _ := f.kept().Links(); len(links) != n || after.Mallocs-before.Mallocs > 200*n {
 		t.Errorf("%d links, %d allocations: %s", len(links), after.Mallocs-before.Mallocs, errOut)
 	}
-}
-
-func TestWaitAsksAtGrowingIntervals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		asked, start := 0, time.Now()
-		m := wire.Machine{ID: idWeb, Name: "web", Presence: wire.Absent}
-		fetch := func(context.Context) (wire.Machine, error) {
-			asked++
-			switch d := time.Since(start); {
-			case d < time.Minute:
-				return m, nil
-			case d < 2*time.Minute:
-				return m, fault.New(fault.Unreachable, "plane_unreachable", "no plane")
-			}
-			return wire.Machine{ID: idWeb, Presence: wire.Present}, nil
-		}
-		got, err := ask.Until(t.Context(), m, planecmd.WaitTests["present"], "present", 0, fetch)
-		if err != nil || got.Presence != wire.Present || asked > 40 {
-			t.Error(got, err, asked)
-		}
-		start = time.Now()
-		_, err = ask.Until(t.Context(), m, planecmd.WaitTests["stopped"], "stopped", 30*time.Second, fetch)
-		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
-			t.Error(err, time.Since(start))
-		}
-		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
-		// timeout.
-		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
-		defer cancel()
-		if _, err = ask.Until(ctx, m, planecmd.WaitTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
-			t.Error(err)
-		}
-		gone := func(context.Context) (wire.Machine, error) {
-			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
-		}
-		if _, err = ask.Until(t.Context(), m, planecmd.WaitTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
-			t.Error(err)
-		}
-	})
-}
-
-func TestAbsentMachineIsNotReady(t *testing.T) {
-	m := sampleMachines()[0]
-	if !planecmd.WaitTests["ready"](m) {
-		t.Error("ready")
-	}
-	for _, change := range []func(*wire.Machine){
-		func(m *wire.Machine) { m.Presence = wire.Absent },
-		func(m *wire.Machine) { m.Lifecycle.State = wire.LifecycleStopped },
-		func(m *wire.Machine) { m.Readiness.State = wire.ReadinessUnknown }, // R15
-		func(m *wire.Machine) { m.Readiness.State = wire.Blocked },
-	} {
-		not := m
-		if change(&not); planecmd.WaitTests["ready"](not) {
-			t.Errorf("%+v", not)
-		}
-	}
-}
-
-func TestWatchPrintsChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		steps := 0
-		fetch := func(context.Context) (wire.Machines, error) {
-			steps++
-			list := sampleMachines()
-			switch steps {
-			case 2: // only the age of the last check changed
-				list[0].LastCheckAgeS = ptr(6.2)
-			case 3:
-				return wire.Machines{}, fault.New(fault.Unreachable, "plane_unreachable", "no plane")
-			case 4:
-				list[0].Presence = wire.Absent
-				list = list[:2]
-			case 5:
-				cancel()
-				list[0].Presence = wire.Absent
-			}
-			return wire.Machines{Machines: list}, nil
-		}
-		var out, errOut strings.Builder
-		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&errOut), Getenv: func(string) string { return "" }}
-		c.JSONLines = true
-		err := planecmd.WatchMachines(ctx, c, planecmd.ListView{}, fetch)
-		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
-			t.Error(err, errOut.String())
-		}
-		golden(t, "watch-jsonl", out.String())
-	})
 }

@@ -7,14 +7,9 @@ import (
 	"testing"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
-	"fleet.example/fleet/core/cli/localcmd"
-	"fleet.example/fleet/core/cli/planecmd"
-	"fleet.example/fleet/core/cli/view"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
 )
 
 // People and scripts rely on the output. A golden file shows every change to it.
@@ -91,42 +86,8 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 			if exit != 0 {
 				got += fmt.Sprintf("--- exit %d\n", exit)
 			}
-			golden(t, name, strings.ReplaceAll(got, p.URL, "https://plane"))
+			clitest.Golden(t, name, strings.ReplaceAll(got, p.URL, "https://plane"))
 		})
-	}
-}
-
-// Each table is printed 80 columns wide, then with colors, then 200 columns wide.
-func TestTablesAtDifferentWidths(t *testing.T) {
-	now := at("2026-01-02T03:04:05Z").Time
-	links := []operator.Link{
-		{Machine: idWeb, Name: "web-1", Host: "web-1.example.org", Last: "ok", At: "2026-01-02T03:04:01Z"},
-		{Machine: idWeb2, Name: "web-2", Host: "dana@a-very-long-host-name.with.many.labels.example.org:2222", Last: "host_key_changed", At: "2025-12-31T03:04:01Z"},
-		{Machine: idNew, Name: "new", Host: "new"},
-	}
-	tokens := newFake(t).tokens
-	shared := &wire.Mux{Running: true, Connections: []wire.MuxConnection{
-		{Host: "web-1", Destination: "dana@web-1.example.org:22", State: wire.MuxConnected, Since: *at("2026-01-02T03:00:05Z"), Clients: 2},
-		{Host: "far", Destination: "dana@10.0.0.1:2222", State: wire.MuxDown, Since: *at("2026-01-02T03:04:01Z"),
-			Error: "cannot reach dana@10.0.0.1:2222: dial tcp 10.0.0.1:2222: connect: connection refused"},
-		{Host: "box", Destination: "dana@box:22", State: wire.MuxReconnecting, Since: *at("2026-01-02T03:04:04Z")}}}
-	for name, g := range map[string]func() *view.Grid{
-		"grid-links": func() *view.Grid { return localcmd.LinkGrid(links, now) }, "grid-persons": func() *view.Grid { return planecmd.PersonGrid(samplePersons(), now) }, "grid-keys": func() *view.Grid { return planecmd.KeyGrid(samplePersons()[1].Keys, now) },
-		"grid-tokens":   func() *view.Grid { return planecmd.TokenGrid(tokens, now) },
-		"grid-machines": func() *view.Grid { return planecmd.MachineGrid(sampleMachines()) }, "grid-mux": func() *view.Grid { return localcmd.MuxGrid(shared, now) }, "grid-audit": func() *view.Grid { return planecmd.AuditGrid(chain(2)) },
-	} {
-		var plainText, coloured, wide strings.Builder
-		for _, s := range []view.Screen{{W: &plainText, Width: 80, Color: false}, {W: &coloured, Width: 80, Color: true}, {W: &wide, Width: 200, Color: false}} {
-			if err := g().Write(s); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for _, l := range strings.Split(plainText.String(), "\n") {
-			if n := utf8.RuneCountInString(l); n > 80 || strings.HasSuffix(l, " ") {
-				t.Errorf("%s: a line of %d characters: %q", name, n, l)
-			}
-		}
-		golden(t, name, plainText.String()+"\n"+strings.ReplaceAll(coloured.String(), "\x1b", "ESC")+"\n"+wide.String())
 	}
 }
 
@@ -144,38 +105,4 @@ func TestAgesHaveOneUnit(t *testing.T) {
 			t.Errorf("%v: %s, want %s", d, got, want)
 		}
 	}
-}
-
-func FuzzCleanAndFit(f *testing.F) {
-	f.Add("plain", 3)
-	f.Add("\x1b[2J\x9b31m\u202e\u200b\xff", 4)
-	f.Fuzz(func(t *testing.T, s string, n int) {
-		if n < 1 || n > 1000 {
-			return
-		}
-		got := view.Fit(s, n)
-		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
-			t.Errorf("%q", got)
-		}
-		for _, r := range got {
-			if unicode.IsControl(r) || unicode.Is(unicode.Cf, r) {
-				t.Errorf("%q", got)
-			}
-		}
-	})
-}
-
-func FuzzParseLinks(f *testing.F) {
-	f.Add([]byte(`{"schema":"fleet.links/v1","plane":"https://plane","links":[{"machine":"` + idWeb + `","host":"web"}]}`))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		doc, err := localcmd.ParseLinks(b)
-		if err != nil {
-			return
-		}
-		for _, l := range doc.Links {
-			if !wire.IsMachineID(l.Machine) || l.Host == "" || l.Host[0] == '-' {
-				t.Errorf("%+v", l)
-			}
-		}
-	})
 }

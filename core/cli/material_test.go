@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -14,14 +15,14 @@ import (
 // endpoint.
 func sampleRotation() wire.MaterialRotation {
 	return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialGate, State: wire.RotationRunning, Step: wire.StepRoll,
-		Version: 4, From: 4, To: 5, Target: 5, Retiring: 4, By: "person:dana", StartedAt: at("2026-01-02T03:00:00Z"), StepAt: at("2026-01-02T03:00:01Z"),
+		Version: 4, From: 4, To: 5, Target: 5, Retiring: 4, By: "person:dana", StartedAt: clitest.At("2026-01-02T03:00:00Z"), StepAt: clitest.At("2026-01-02T03:00:01Z"),
 		Waiting: "machines to present the new version", Machines: wire.RotationMachines{All: 3, Moved: 2},
-		Uses:  wire.RotationUses{Count: 3, LastAt: at("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
+		Uses:  wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
 		Leave: []string{}, Missed: []wire.RotationStraggler{},
 		Stragglers: []wire.RotationStraggler{
-			{Machine: idWeb, Name: "web-1\x1b[31m", Presence: wire.Absent, LastCheck: at("2026-01-01T03:00:05Z"), Version: 4, Uses: 2, LastUsed: at("2026-01-01T03:00:05Z")},
-			{Endpoint: wire.PathEnroll, Uses: 1, LastUsed: at("2026-01-02T03:00:05Z")}},
-		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *at("2026-01-02T03:00:05Z")}}}
+			{Machine: idWeb, Name: "web-1\x1b[31m", Presence: wire.Absent, LastCheck: clitest.At("2026-01-01T03:00:05Z"), Version: 4, Uses: 2, LastUsed: clitest.At("2026-01-01T03:00:05Z")},
+			{Endpoint: wire.PathEnroll, Uses: 1, LastUsed: clitest.At("2026-01-02T03:00:05Z")}},
+		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *clitest.At("2026-01-02T03:00:05Z")}}}
 }
 
 // rotations serves a rotation of the gate token and one of the URL. Each ends when --leave names both stragglers, or
@@ -36,7 +37,7 @@ func (p *fakePlane) rotation(mux *http.ServeMux, kind string) {
 	r := sampleRotation()
 	r.Kind = kind
 	end := func(state string, version int64) {
-		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, at("2026-01-02T03:05:00Z"), at("2026-01-02T03:04:59Z")
+		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
 		r.Waiting, r.Stragglers = "", []wire.RotationStraggler{}
 	}
 	mux.HandleFunc("GET "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, _ *http.Request) {

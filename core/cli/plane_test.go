@@ -4,26 +4,23 @@ import (
 	"bytes"
 	"encoding/json"
 	"encoding/pem"
-	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/cli/host"
 	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // fakePlane is a plane with fixed data.
 type fakePlane struct {
@@ -45,65 +42,19 @@ type fakePlane struct {
 }
 
 const (
-	idWeb  = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
-	idWeb2 = "m_abbbbbbbbbbbbbbbbbbbbbbbbb"
-	idNew  = "m_cccccccccccccccccccccccccc"
+	idWeb  = clitest.IDWeb
+	idWeb2 = clitest.IDWeb2
+	idNew  = clitest.IDNew
 	idGone = "m_dddddddddddddddddddddddddd"
 )
 
-func at(s string) *wire.Time {
-	v, err := time.Parse(time.RFC3339, s)
-	if err != nil {
-		panic(err)
-	}
-	return &wire.Time{Time: v}
-}
-
 func ptr[T any](v T) *T { return &v }
-
-func sampleMachines() []wire.Machine {
-	return []wire.Machine{
-		{ID: idWeb, Name: "web-1", Owner: "dana", Labels: map[string]string{"env": "prod", "tier": "front"}, Presence: wire.Present,
-			LastCheck: at("2026-01-02T03:04:05Z"), LastCheckAgeS: ptr(4.2), IntervalS: 30, Accepting: true,
-			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleRunning, Said: ptr("running"), Since: at("2026-01-01T00:00:00Z")},
-			Readiness:  wire.MachineReadiness{State: wire.Ready, Blockers: []wire.Blocker{}, At: at("2026-01-02T03:04:05Z")},
-			Credential: wire.MachineCredential{Kind: "bearer", Generation: 3, IssuedAt: at("2026-01-01T00:00:00Z")},
-			Agent:      wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"}},
-		// The report of this machine contains control characters.
-		{ID: idWeb2, Name: "web-with-a-name-that-goes-on-and-on-for-sixty-three-characters-x", Owner: "somebody\x1b]0;owned\x07", Labels: map[string]string{},
-			Presence: wire.Absent, LastCheck: at("2026-01-01T03:04:05Z"), LastCheckAgeS: ptr(200000.0), IntervalS: 30,
-			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, Said: ptr("running"), Since: at("2026-01-01T00:00:00Z")},
-			Readiness: wire.MachineReadiness{State: wire.Blocked, At: at("2026-01-01T03:04:05Z"), Blockers: []wire.Blocker{
-				{Code: "linger_disabled", Severity: wire.SeverityBlock, Detail: "\x1b[2Jthe service ends with the login", Remedy: "loginctl enable-linger", Since: at("2026-01-01T00:00:00Z")},
-				{Code: "disk_low", Severity: wire.SeverityBlock, Detail: "1 % is free", Remedy: "", Since: at("2026-01-01T00:00:00Z")}}},
-			Credential: wire.MachineCredential{Kind: "bearer", Generation: 1, NextPending: true}, CloneSuspected: true,
-			Agent: wire.MachineAgent{Version: "1.3.0\u202e", OS: "linux", Arch: "arm64"}},
-		{ID: idNew, Owner: "dana", Labels: map[string]string{}, Presence: wire.Never,
-			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleNever}, Readiness: wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: []wire.Blocker{}},
-			Credential: wire.MachineCredential{Kind: "bearer", Generation: 1}},
-	}
-}
-
-// chain returns a valid chain of n audit entries.
-func chain(n int) []wire.AuditEntry {
-	var out []wire.AuditEntry
-	prev := strings.Repeat("0", 64)
-	for i := range n {
-		e := wire.AuditEntry{Seq: uint64(i + 1), At: wire.HashedTime(*at("2026-01-02T03:04:05Z")), Actor: "person:dana", Action: "machine.rename",
-			Subject: "machine:" + idWeb, Detail: map[string]string{"to": fmt.Sprintf("web-%d", i+1), "from": "box"}, Prev: prev}
-		e = seal(e)
-		out, prev = append(out, e), e.Hash
-	}
-	return out
-}
 
 func newFake(t *testing.T) *fakePlane {
 	t.Helper()
-	p := &fakePlane{t: t, home: t.TempDir(), machines: sampleMachines(), audit: chain(3), refuse: map[string]int{},
-		deleted: map[string]wire.Deleted{idGone: {Machine: idGone, Name: "old", At: *at("2026-01-02T03:04:05Z"), By: "person:dana", LastPresented: at("2026-01-02T03:05:00Z")}},
-		tokens: []wire.Token{
-			{Name: "ci", Owner: "dana", Scopes: []string{"read", "rotate"}, CreatedAt: *at("2026-01-01T00:00:00Z"), ExpiresAt: *at("2026-04-01T00:00:00Z")},
-			{Name: "old", Owner: "dana", Scopes: []string{"read"}, CreatedAt: *at("2025-01-01T00:00:00Z"), ExpiresAt: *at("2025-04-01T00:00:00Z"), LastUsed: at("2025-03-31T00:00:00Z")}}}
+	p := &fakePlane{t: t, home: t.TempDir(), machines: clitest.Machines(), audit: clitest.AuditChain(3), refuse: map[string]int{},
+		deleted: map[string]wire.Deleted{idGone: {Machine: idGone, Name: "old", At: *clitest.At("2026-01-02T03:04:05Z"), By: "person:dana", LastPresented: clitest.At("2026-01-02T03:05:00Z")}},
+		tokens:  clitest.Tokens()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+wire.PathMachines, p.list)
 	mux.HandleFunc("GET "+wire.PathMachines+"/{id}", p.one)
@@ -113,7 +64,7 @@ func newFake(t *testing.T) *fakePlane {
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/requests", p.ask)
 	mux.HandleFunc("GET "+wire.PathAudit, p.auditLog)
 	mux.HandleFunc("GET "+wire.PathWhoami, func(w http.ResponseWriter, _ *http.Request) {
-		p.answer(w, wire.Whoami{Schema: wire.SchemaWhoami, Plane: "https://plane", Kind: "person", Name: "dana", Role: "owner", Key: "SHA256:abc", ExpiresAt: at("2026-01-02T15:04:05Z")})
+		p.answer(w, wire.Whoami{Schema: wire.SchemaWhoami, Plane: "https://plane", Kind: "person", Name: "dana", Role: "owner", Key: "SHA256:abc", ExpiresAt: clitest.At("2026-01-02T15:04:05Z")})
 	})
 	mux.HandleFunc("POST "+wire.PathLogout, func(w http.ResponseWriter, _ *http.Request) { p.did("logout"); p.answer(w, struct{}{}) })
 	mux.HandleFunc("GET "+wire.PathTokens, func(w http.ResponseWriter, _ *http.Request) {
@@ -124,7 +75,7 @@ func newFake(t *testing.T) *fakePlane {
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("token %s %v %g", req.Name, req.Scopes, req.ExpiresS)
 		p.answer(w, wire.TokenCreated{Secret: "ft_thesecret", Token: wire.Token{Name: req.Name, Owner: "dana", Scopes: req.Scopes,
-			CreatedAt: *at("2026-01-01T00:00:00Z"), ExpiresAt: *at("2026-04-01T00:00:00Z")}})
+			CreatedAt: *clitest.At("2026-01-01T00:00:00Z"), ExpiresAt: *clitest.At("2026-04-01T00:00:00Z")}})
 	})
 	mux.HandleFunc("DELETE "+wire.PathTokens+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		p.did("token rm %s", r.PathValue("name"))
@@ -134,7 +85,7 @@ func newFake(t *testing.T) *fakePlane {
 		var req wire.PersonRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("person %s %s", req.Name, req.Role)
-		p.answer(w, wire.PersonInvited{Name: req.Name, Role: req.Role, Invitation: "fi_thesecret", ExpiresAt: *at("2026-01-02T00:00:00Z")})
+		p.answer(w, wire.PersonInvited{Name: req.Name, Role: req.Role, Invitation: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
 	})
 	// Answer 404, like an older plane that does not have this endpoint.
 	mux.HandleFunc("POST "+wire.PathResolve, func(w http.ResponseWriter, _ *http.Request) {
@@ -211,7 +162,7 @@ func (p *fakePlane) list(w http.ResponseWriter, r *http.Request) {
 		}
 		out = append(out, m)
 	}
-	p.answer(w, wire.Machines{Schema: wire.SchemaMachines, PlaneTime: *at("2026-01-02T03:04:09Z"), Machines: out})
+	p.answer(w, wire.Machines{Schema: wire.SchemaMachines, PlaneTime: *clitest.At("2026-01-02T03:04:09Z"), Machines: out})
 }
 
 func (p *fakePlane) find(w http.ResponseWriter, id string) int {
@@ -242,7 +193,7 @@ func (p *fakePlane) remove(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.did("delete %s", id)
-	d := wire.DeleteAnswer{Machine: id, Name: p.machines[i].Name, At: *at("2026-01-02T03:04:05Z")}
+	d := wire.DeleteAnswer{Machine: id, Name: p.machines[i].Name, At: *clitest.At("2026-01-02T03:04:05Z")}
 	p.machines = append(p.machines[:i:i], p.machines[i+1:]...)
 	p.answer(w, d)
 }
@@ -278,7 +229,7 @@ func (p *fakePlane) ask(w http.ResponseWriter, r *http.Request) {
 	var req wire.AskRequest
 	json.NewDecoder(r.Body).Decode(&req)
 	p.did("%s %s %g", req.Kind, p.machines[i].ID, req.OlderThanS)
-	m, now := &p.machines[i], at("2026-01-02T03:04:05Z")
+	m, now := &p.machines[i], clitest.At("2026-01-02T03:04:05Z")
 	young := m.Credential.IssuedAt != nil && now.Sub(m.Credential.IssuedAt.Time).Seconds() < req.OlderThanS
 	if m.Requests.Rotate == nil && !young {
 		m.Requests.Rotate = now
@@ -289,10 +240,12 @@ func (p *fakePlane) ask(w http.ResponseWriter, r *http.Request) {
 // hear simulates the next check of a machine. If the machine is present and was asked to rotate, it
 // rotates.
 func (p *fakePlane) hear(i int) {
-	if m := &p.machines[i]; m.Requests.Rotate != nil && m.Presence == wire.Present && planecmd.Hindered(*m) == nil {
+	m := &p.machines[i]
+	diskFull := slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return b.Code == "credential_unwritable" })
+	if m.Requests.Rotate != nil && m.Presence == wire.Present && !diskFull {
 		m.Requests.Rotate = nil
 		m.Credential.Generation++
-		m.Credential.IssuedAt = at("2026-01-02T03:05:00Z")
+		m.Credential.IssuedAt = clitest.At("2026-01-02T03:05:00Z")
 	}
 }
 
@@ -334,23 +287,6 @@ func (p *fakePlane) runWith(stdin string, args ...string) (out, errOut string, e
 	var o, e bytes.Buffer
 	exit = host.Main(planecmd.OrGreeting(append([]string{"fleet"}, args...)), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.getenv}, host.Build{Version: "1.2.3"})
 	return o.String(), e.String(), exit
-}
-
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name+".golden")
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s differs; got:\n%s\nwant:\n%s", path, got, want)
-	}
 }
 
 func TestLinksFromOldURLAreImported(t *testing.T) {

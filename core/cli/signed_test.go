@@ -7,34 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"fleet.example/fleet/core/cli/planecmd"
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
 )
-
-// To abort a rotation, fleet signs the previous URL or roots, which the plane reports. A compromised plane must not
-// get other values signed that way.
-func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
-	p := newFake(t)
-	known, err := operator.DirsOf(p.getenv).OpenPlane("")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for what, from := range map[string]string{
-		wire.MaterialURL:   "https://elsewhere.example",
-		wire.MaterialTrust: strings.Repeat(known.RootsPEM()+"\n", 2),
-	} {
-		s := &planecmd.SignedMover{What: what, Known: known}
-		var req wire.RotationRequest
-		err := s.Abort(t.Context(), func() (wire.MaterialRotation, error) {
-			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, Next: 3, Planes: []string{known.URL()}}, nil
-		}, &req)
-		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-}
 
 // idle returns a value for fakePlane.rotates that reports that no URL rotation is running.
 func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.MaterialRotation {

@@ -19,10 +19,12 @@ import (
 // placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
 // candidates, because an error message would disrupt the line being typed.
 
+// Values returns the candidates for the word that is being typed. "files" is true if the shell should offer local
+// files too.
 func Values(ctx context.Context, c *command.Call, s command.Slot) (found []command.Candidate, files bool) {
 	argument := s.Flag == ""
 	switch {
-	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && (len(c.Args) > 0 || c.IsSet("selector") || c.Bool("all")):
+	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c):
 		return completeLabels(ctx, c, s.Word), false
 	case argument && s.Command == "cp":
 		return completeCopyPlace(ctx, c, s.Word)
@@ -51,6 +53,14 @@ func Values(ctx context.Context, c *command.Call, s command.Slot) (found []comma
 		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
 	}
 	return found, s.Takes("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
+}
+
+// hasMachines reports whether the command line already names machines, by an argument or by a selector.
+func hasMachines(c *command.Call) bool {
+	var selectors []string
+	var all bool
+	c.Bind(command.Flags{command.Strings(&selectors, "selector", ""), command.Bool(&all, "all", "")})
+	return len(c.Args) > 0 || len(selectors) > 0 || all
 }
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.
@@ -122,7 +132,8 @@ func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found
 	if strings.Contains(word, "/") {
 		return nil, true
 	}
-	if found = completeMachines(ctx, c, word, ":"); len(found) == 0 {
+	found = completeMachines(ctx, c, word, ":")
+	if len(found) == 0 {
 		return nil, true
 	}
 	entries, _ := os.ReadDir(".")

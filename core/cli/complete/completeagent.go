@@ -56,9 +56,11 @@ const (
 func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
+	var workspace string
+	c.Bind(command.Flags{command.String(&workspace, "workspace", "", "")})
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
-		if name := c.String("workspace"); name != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
-			w, err := a.Workspace(ctx, name)
+		if workspace != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
+			w, err := a.Workspace(ctx, workspace)
 			if err != nil {
 				return
 			}

@@ -10,25 +10,35 @@ import (
 	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
+type sshConfigOptions struct {
+	host string
+	ssh  sshconfig.Flags
+}
+
 func sshConfigCommand() *command.Command {
+	var opts sshConfigOptions
 	return &command.Command{
-		Name: "ssh-config", Args: "HOST", Summary: "show the SSH configuration for a host", Min: 1, Max: 1,
+		Name:    "ssh-config",
+		Args:    "HOST",
+		Summary: "show the SSH configuration for a host",
 		Help: `fleet asks your OpenSSH for the configuration (ssh -G), and expands the tokens, variables and
 ~ in it, as ssh does when it connects. With --json, each keyword is a field. Keywords that can
 have several values are lists.
 
 The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
 that fleet ignores on standard error.`,
-		Flags: append(append(command.JSONFlags(false), operator.SSHFlags(new(sshconfig.Flags))...),
-			command.String(nil, "l", "", "log in as `USER`")),
-		Run: sshConfig,
+		Flags: command.JSONFlags(false).With(operator.SSHFlags(&opts.ssh)...).With(
+			command.String(&opts.ssh.User, "l", "", "log in as `USER`"),
+		),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Run:        func(ctx context.Context, c *command.Call) error { return runSSHConfig(ctx, c, opts) },
 	}
 }
 
-func sshConfig(ctx context.Context, c *command.Call) error {
-	flags := operator.SSHOptionsAsGiven(c)
-	flags.User = c.String("l")
-	h, err := operator.FindHost(ctx, c, strings.TrimSpace(c.Arg(0)), flags)
+func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) error {
+	h, err := operator.FindHost(ctx, c, strings.TrimSpace(opts.host), opts.ssh)
 	if err != nil {
 		return err
 	}

@@ -18,12 +18,19 @@ type versionDoc struct {
 }
 
 func versionCommand(version string) *command.Command {
-	return &command.Command{Name: "version", Summary: "show the version of fleet", Flags: command.JSONFlags(false), NoConfig: true,
-		Run: func(_ context.Context, c *command.Call) error {
-			if c.WantsJSON() {
-				return c.Print(versionDoc{wire.SchemaVersion, version, runtime.Version(), runtime.GOOS, runtime.GOARCH})
-			}
-			_, err := c.Stdout.Printf("fleet %s\n", version)
-			return err
-		}}
+	return &command.Command{
+		Name:     "version",
+		Summary:  "show the version of fleet",
+		Flags:    command.JSONFlags(false),
+		NoConfig: true,
+		Run:      func(_ context.Context, c *command.Call) error { return runVersion(c, version) },
+	}
+}
+
+func runVersion(c *command.Call, version string) error {
+	if c.WantsJSON() {
+		return c.Print(versionDoc{wire.SchemaVersion, version, runtime.Version(), runtime.GOOS, runtime.GOARCH})
+	}
+	_, err := c.Stdout.Printf("fleet %s\n", version)
+	return err
 }

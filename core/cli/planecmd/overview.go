@@ -16,21 +16,24 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type overviewOptions struct {
+	greet bool // fleet was started without arguments
+}
+
 func overviewCommand() *command.Command {
-	return &command.Command{Name: "overview", Summary: "show what needs attention now",
+	var opts overviewOptions
+	return &command.Command{
+		Name:    "overview",
+		Summary: "show what needs attention now",
 		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
 checked, the orders that failed within a day, and the machines that a rotation waits for.
 A silent machine is absent although its agent did not say that it stops.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
-		Flags: append(command.JSONFlags(false), command.Bool(nil, "greet", "").Hidden()),
-		Run: func(ctx context.Context, c *command.Call) error {
-			if c.Bool("greet") {
-				return greet(ctx, c)
-			}
-			return overview(ctx, c)
-		}}
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.greet, "greet", "").Hidden()),
+		Run:   func(ctx context.Context, c *command.Call) error { return runOverview(ctx, c, opts) },
+	}
 }
 
 // OrGreeting turns a bare "fleet" into "fleet overview --greet". It returns other command lines unchanged.
@@ -41,6 +44,13 @@ func OrGreeting(args []string) []string {
 	return args
 }
 
+func runOverview(ctx context.Context, c *command.Call, opts overviewOptions) error {
+	if opts.greet {
+		return greet(ctx, c)
+	}
+	return printOverview(ctx, c)
+}
+
 // greetWithin is how long a bare "fleet" command waits for the plane.
 const greetWithin = 3 * time.Second
 
@@ -48,7 +58,8 @@ const greetWithin = 3 * time.Second
 func greet(ctx context.Context, c *command.Call) error {
 	within, cancel := context.WithTimeout(ctx, greetWithin)
 	defer cancel()
-	switch err := overview(within, c); {
+	err := printOverview(within, c)
+	switch {
 	case err == nil:
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -68,23 +79,31 @@ func greet(ctx context.Context, c *command.Call) error {
 		command.PrintError(c.Stdout.Raw(), "fleet", f)
 		c.Stdout.Printf("You can still use linked machines without the plane. To list them: fleet host ls\n")
 	}
-	_, err := c.Stdout.Printf("fleet help lists the commands.\n")
+	_, err = c.Stdout.Printf("fleet help lists the commands.\n")
 	return err
 }
 
-func overview(ctx context.Context, c *command.Call) error {
-	return ask.OnPlane(c, func(p *planeclient.Client) error {
-		doc, err := p.Overview(ctx)
-		if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
-			c.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
-			doc, err = overviewOfList(ctx, p)
-		}
-		return c.Show(doc, err, func() error {
-			n := doc.Machines
-			c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", p.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
-			return c.Stdout.Columns(Concerns(doc))
-		})
-	})
+func printOverview(ctx context.Context, c *command.Call) error {
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	doc, err := client.Overview(ctx)
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
+		c.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
+		doc, err = overviewOfList(ctx, client)
+	}
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(doc)
+	}
+	n := doc.Machines
+	c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+	return c.Stdout.Columns(concerns(doc))
 }
 
 // overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
@@ -95,7 +114,8 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 			if !applies {
 				return
 			}
-			if *n++; first != nil && *n <= wire.OverviewNames {
+			*n++
+			if first != nil && *n <= wire.OverviewNames {
 				*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
 			}
 		}
@@ -115,8 +135,8 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 	return doc, err
 }
 
-// Concerns returns at most eight table rows. Each names a problem and a command for investigating it.
-func Concerns(doc wire.Overview) (rows [][]string) {
+// concerns returns at most eight table rows. Each names a problem and a command for investigating it.
+func concerns(doc wire.Overview) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {
 			rows = append(rows, []string{"  " + problem, next})
@@ -140,9 +160,9 @@ func Concerns(doc wire.Overview) (rows [][]string) {
 	}
 	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
 	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls")
-	for _, r := range []struct{ kind, verb string }{{wire.MaterialGate, "gate"}, {wire.MaterialURL, "url"}, {wire.MaterialTrust, "ca"}} {
-		if n := doc.Stragglers[r.kind]; n > 0 {
-			add(true, "a rotation waits for "+view.Count(n, "machine", "machines"), "fleet rotate "+r.verb+" --status")
+	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
+		if n := doc.Stragglers[kind]; n > 0 {
+			add(true, "a rotation waits for "+view.Count(n, "machine", "machines"), "fleet rotate "+rotateVerb(kind)+" --status")
 			break
 		}
 	}

@@ -22,10 +22,23 @@ const rotateWait = 5 * time.Minute
 // write. The limit does not apply to --wait, which polls all machines with a single request.
 const askAtOnce = 128
 
+type rotateOptions struct {
+	kind       string
+	kindSet    bool
+	olderThan  time.Duration
+	wait       bool
+	timeout    time.Duration
+	timeoutSet bool
+}
+
+var rotateSpec = fanout.Spec{Does: "rotate its credential", Several: true, Cheap: true}
+
 func rotateCommand() *command.Command {
-	spec := fanout.Spec{Does: "rotate its credential", Several: true, Cheap: true}
-	return &command.Command{Name: "rotate", Args: "MACHINE…|SELECTOR", Summary: "rotate the credentials of machines", Max: -1,
-		Verbs: []*command.Command{rotateGateCommand(), rotateURLCommand(), rotateCACommand()},
+	var opts rotateOptions
+	return &command.Command{
+		Name:    "rotate",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "rotate the credentials of machines",
 		Help: `With its next check, a machine learns that it must rotate, and creates its new secret itself.
 The old secret works until the machine uses the new one. An absent or stopped machine rotates
 when it is back. A second request joins the first, so the command can run from cron.
@@ -45,53 +58,67 @@ The status of a result is one of these:
 
 With --wait, the exit code is 8 if --timeout ends first. A token needs the scopes read and
 rotate.`,
-		Flags: append(append(command.JSONFlags(true),
-			command.String(nil, "kind", "", "change the credential to `KIND`: bearer or mtls"),
-			command.Duration(nil, "older-than", 0, "only credentials that are at least `D` old"),
-			command.Bool(nil, "wait", "wait until the machines have rotated"),
-			command.Duration(nil, "timeout", rotateWait, "with --wait, give up after `D`; 0 means no limit")), spec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error {
-			if c.IsSet("timeout") && !c.Bool("wait") {
-				return fault.Usagef("--timeout needs --wait")
-			}
-			if k := c.String("kind"); c.IsSet("kind") && k != wire.KindBearer && k != wire.KindMTLS {
-				return fault.Usagef("--kind must be %s or %s, not %q", wire.KindBearer, wire.KindMTLS, k)
-			}
-			sel, err := spec.Parse(c)
-			if err != nil {
-				return err
-			}
-			return ask.OnPlane(c, func(p *planeclient.Client) error {
-				machines, err := sel.Machines(ctx, c, ask.FindAtPlane(p))
-				if err != nil {
-					return err
-				}
-				r := &rotation{plane: p, ask: make(chan struct{}, askAtOnce), fetch: p.Machine}
-				if len(machines) > 1 {
-					r.fetch = newRows(p, sel.Selector(), machines).row
-				}
-				return sel.Each(ctx, c, machines, r.one, nil)
-			})
-		}}
-}
-
-// rotation holds the state of a running fleet rotate command.
-type rotation struct {
-	plane *planeclient.Client
-	ask   chan struct{} // semaphore that limits concurrent requests to askAtOnce
-	fetch func(context.Context, string) (wire.Machine, error)
-}
-
-// one asks a single machine to rotate its credential and, with --wait, waits until it has done so.
-func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-	failed := fanout.Outcome{Status: wire.StatusFailed}
-	select {
-	case r.ask <- struct{}{}:
-	case <-ctx.Done():
-		return failed, ctx.Err()
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.kind, "kind", "", "change the credential to `KIND`: bearer or mtls").WasSet(&opts.kindSet),
+			command.Duration(&opts.olderThan, "older-than", 0, "only credentials that are at least `D` old"),
+			command.Bool(&opts.wait, "wait", "wait until the machines have rotated"),
+			command.Duration(&opts.timeout, "timeout", rotateWait, "with --wait, give up after `D`; 0 means no limit").WasSet(&opts.timeoutSet),
+		).With(rotateSpec.Flags()...),
+		Max:   -1,
+		Verbs: []*command.Command{rotateGateCommand(), rotateURLCommand(), rotateCACommand()},
+		Run:   func(ctx context.Context, c *command.Call) error { return runRotate(ctx, c, opts) },
 	}
-	m, err := r.plane.AskToRotate(ctx, o.ID, o.Span("older-than"), o.String("kind"))
-	<-r.ask
+}
+
+func (o rotateOptions) check() error {
+	switch {
+	case o.timeoutSet && !o.wait:
+		return fault.Usagef("--timeout needs --wait")
+	case o.kindSet && o.kind != wire.KindBearer && o.kind != wire.KindMTLS:
+		return fault.Usagef("--kind must be %s or %s, not %q", wire.KindBearer, wire.KindMTLS, o.kind)
+	}
+	return nil
+}
+
+func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	selection, err := rotateSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	if err != nil {
+		return err
+	}
+	r := &credentialRotation{
+		opts:   opts,
+		client: client,
+		fetch:  newFetcher(client, selection, machines),
+		slots:  make(chan struct{}, askAtOnce),
+	}
+	return selection.Each(ctx, c, machines, r.rotateOne, nil)
+}
+
+// credentialRotation holds the state of a running fleet rotate command.
+type credentialRotation struct {
+	opts   rotateOptions
+	client *planeclient.Client
+	fetch  fetcher
+	slots  chan struct{} // semaphore that limits concurrent requests to askAtOnce
+}
+
+// rotateOne asks a single machine to rotate its credential and, with --wait, waits until it has done so.
+func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	failed := fanout.Outcome{Status: wire.StatusFailed}
+	m, err := r.request(ctx, one.ID)
 	if err != nil {
 		return failed, err
 	}
@@ -99,14 +126,15 @@ func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 	if asked == nil {
 		return rotated(m, "not old enough to rotate"), nil
 	}
-	if !o.Bool("wait") {
+	if !r.opts.wait {
 		return unrotated(m, asked), nil
 	}
-	limit := o.Span("timeout")
-	m, err = ask.Until(ctx, m, func(m wire.Machine) bool { return !waits(m, asked) }, "rotated", limit,
-		func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, o.ID) })
+
+	answered := func(m wire.Machine) bool { return !isPending(m, asked) }
+	poll := func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, one.ID) }
+	m, err = ask.Until(ctx, m, answered, "rotated", r.opts.timeout, poll)
 	switch {
-	case err == nil && o.String("kind") != "" && m.Credential.Kind != o.String("kind"):
+	case err == nil && r.opts.kind != "" && m.Credential.Kind != r.opts.kind:
 		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s now has a credential of kind %s",
 			view.MachineName(m.Name, m.ID), m.Credential.Kind)
 	case err == nil:
@@ -114,13 +142,23 @@ func (r *rotation) one(ctx context.Context, o *fanout.One) (fanout.Outcome, erro
 	case ctx.Err() != nil || fault.Of(err).Exit != fault.NotYet:
 		return failed, err
 	}
-	out := unrotated(m, asked)
-	return out, notRotated(m, limit)
+	return unrotated(m, asked), notRotated(m, r.opts.timeout)
 }
 
-// waits reports whether the rotation request made at the given time is still pending. Once the machine has
+// request stores a rotation request at the plane, and returns the machine's record.
+func (r *credentialRotation) request(ctx context.Context, id string) (wire.Machine, error) {
+	select {
+	case r.slots <- struct{}{}:
+	case <-ctx.Done():
+		return wire.Machine{}, ctx.Err()
+	}
+	defer func() { <-r.slots }()
+	return r.client.AskToRotate(ctx, id, r.opts.olderThan, r.opts.kind)
+}
+
+// isPending reports whether the rotation request made at the given time is still pending. Once the machine has
 // rotated, its record holds either no request or a newer one.
-func waits(m wire.Machine, asked *wire.Time) bool {
+func isPending(m wire.Machine, asked *wire.Time) bool {
 	return m.Requests.Rotate != nil && m.Requests.Rotate.Equal(asked.Time)
 }
 
@@ -137,32 +175,38 @@ func rotated(m wire.Machine, why string) fanout.Outcome {
 	if why != "" {
 		words += ": " + why
 	}
-	return outcome(m, wire.StatusDone, nil, words, why)
+	return rotationOutcome(m, wire.StatusDone, nil, words, why)
 }
 
 // unrotated returns the outcome for a machine that has not rotated yet.
 func unrotated(m wire.Machine, asked *wire.Time) fanout.Outcome {
 	status := wire.StatusRequested
-	if Hindered(m) != nil {
+	if rotationBlocker(m) != nil {
 		status = wire.StatusDeferred
 	}
-	words, _ := whatFor(m)
-	return outcome(m, status, asked, words, words)
+	words, _ := reasonForDelay(m)
+	return rotationOutcome(m, status, asked, words, words)
 }
 
-func outcome(m wire.Machine, status string, asked *wire.Time, words, detail string) fanout.Outcome {
-	doc := wire.Rotation{Schema: wire.SchemaRotation, Machine: m.ID, Name: m.Name, Status: status, Kind: m.Credential.Kind, Generation: m.Credential.Generation,
-		IssuedAt: m.Credential.IssuedAt, RequestedAt: asked, Detail: detail}
+func rotationOutcome(m wire.Machine, status string, asked *wire.Time, words, detail string) fanout.Outcome {
+	doc := wire.Rotation{
+		Schema:      wire.SchemaRotation,
+		Machine:     m.ID,
+		Name:        m.Name,
+		Status:      status,
+		Kind:        m.Credential.Kind,
+		Generation:  m.Credential.Generation,
+		IssuedAt:    m.Credential.IssuedAt,
+		RequestedAt: asked,
+		Detail:      detail,
+	}
 	words = status + ": " + words
-	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s  %s\n", m.ID, m.Name, words)
-		return err
-	}}
+	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: showResult(m.ID, m.Name, words)}
 }
 
-// Hindered returns the blocker that prevents the machine from rotating its credential. It returns nil if there
+// rotationBlocker returns the blocker that prevents the machine from rotating its credential. It returns nil if there
 // is none, or if the machine is not present.
-func Hindered(m wire.Machine) *wire.Blocker {
+func rotationBlocker(m wire.Machine) *wire.Blocker {
 	i := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool {
 		return b.Code == "credential_unwritable" || b.Code == "certificate_unusable"
 	})
@@ -172,47 +216,33 @@ func Hindered(m wire.Machine) *wire.Blocker {
 	return &m.Readiness.Blockers[i]
 }
 
-// behind reports whether an outdated credential has been used since the machine last checked in. This suggests
-// that its disk was restored or copied.
-func behind(m wire.Machine) bool {
-	at := m.Credential.BehindAt
-	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
-}
+const requestStaysOpen = "the request stays open; fleet show displays it"
 
-// barred reports whether the machine's old bearer token has been used since its last check, although the machine has
-// switched to a certificate. This means that the machine lost its key, or that somebody else has the token.
-func barred(m wire.Machine) bool {
-	at := m.Credential.BarredAt
-	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
-}
-
-const stays = "the request stays open; fleet show displays it"
-
-// whatFor returns the reason why a machine has not rotated yet, and a hint for the person.
-func whatFor(m wire.Machine) (words, hint string) {
+// reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the person.
+func reasonForDelay(m wire.Machine) (words, hint string) {
 	name := command.Quote(view.MachineName(m.Name, m.ID))
-	switch b := Hindered(m); {
+	switch b := rotationBlocker(m); {
 	case b != nil && b.Code == "certificate_unusable":
 		return "it " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
 	case b != nil:
 		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
-	case behind(m):
+	case usedOldGeneration(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "it is stopped and will rotate after it is started", "fleet start " + name
 	case m.Presence == wire.Never:
-		return "it has never checked in and will rotate after its first check", stays
+		return "it has never checked in and will rotate after its first check", requestStaysOpen
 	case m.Presence != wire.Present:
-		return "it is absent and will rotate when it is back", stays
+		return "it is absent and will rotate when it is back", requestStaysOpen
 	}
-	return "it will rotate during one of its next checks", stays
+	return "it will rotate during one of its next checks", requestStaysOpen
 }
 
 func notRotated(m wire.Machine, limit time.Duration) error {
-	words, hint := whatFor(m)
+	words, hint := reasonForDelay(m)
 	code := "not_yet"
-	if behind(m) {
+	if usedOldGeneration(m) {
 		code = wire.CodeBehind
 	}
 	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, view.MachineName(m.Name, m.ID), view.Clean(words)).WithHint("%s", view.Clean(hint))

@@ -15,39 +15,60 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type showOptions struct {
+	machine string
+}
+
 func showCommand() *command.Command {
-	return &command.Command{Name: "show", Mux: command.Mux{Begins: command.BeginsWithOutput},
-		Args: "MACHINE", Summary: "show what the plane knows about a machine", Min: 1, Max: 1,
-		Help:  "For the ID of a deleted machine, fleet shows who deleted it and when, and when its credential was last used. The exit code is then 5.",
-		Flags: command.JSONFlags(false), Run: func(ctx context.Context, c *command.Call) error {
-			if err := fanout.CheckWord(c.Arg(0)); err != nil {
-				return err
-			}
-			return ask.OnPlane(c, func(p *planeclient.Client) error {
-				m, err := fanout.AtPlane(ctx, p, c.Arg(0), false)
-				var gone *planeclient.DeletedError
-				if errors.As(err, &gone) && c.WantsJSON() {
-					if err := c.Print(deletedDoc(gone)); err != nil {
-						return err
-					}
-				}
-				if err != nil {
-					return err
-				}
-				if c.WantsJSON() {
-					m.Schema = wire.SchemaMachine
-					return c.Print(m)
-				}
-				return describe(c.Stdout, m)
-			})
-		}}
+	var opts showOptions
+	return &command.Command{
+		Name:       "show",
+		Args:       "MACHINE",
+		Summary:    "show what the plane knows about a machine",
+		Help:       "For the ID of a deleted machine, fleet shows who deleted it and when, and when its credential was last used. The exit code is then 5.",
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.machine},
+		Mux:        command.Mux{Begins: command.BeginsWithOutput},
+		Run:        func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, opts) },
+	}
 }
 
-func deletedDoc(gone *planeclient.DeletedError) wire.DeletedMachine {
-	return wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}
+func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	var gone *planeclient.DeletedError
+	if errors.As(err, &gone) && c.WantsJSON() {
+		doc := wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}
+		if err := c.Print(doc); err != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return printMachine(c, m)
 }
 
-func describe(out *command.Text, m wire.Machine) error {
+// printMachine prints a machine's record as JSON or as text.
+func printMachine(c *command.Call, m wire.Machine) error {
+	if c.WantsJSON() {
+		m.Schema = wire.SchemaMachine
+		return c.Print(m)
+	}
+	return describeMachine(c.Stdout, m)
+}
+
+func describeMachine(out *command.Text, m wire.Machine) error {
 	w, flush := out.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("id", "%s", m.ID)
@@ -91,10 +112,10 @@ func describe(out *command.Text, m wire.Machine) error {
 			cred += " to " + *to
 		}
 	}
-	if barred(m) {
+	if usedOldBearer(m) {
 		cred += "; since the last check, somebody used the machine's old bearer token instead of its certificate"
 	}
-	if behind(m) {
+	if usedOldGeneration(m) {
 		cred += "; since the last check, somebody used an older generation of the credential"
 	}
 	row("credential", "%s", cred)
@@ -133,4 +154,18 @@ func agentWords(a wire.MachineAgent) string {
 	add(a.Scope+" scope", a.Scope)
 	add(a.ServiceManager, a.ServiceManager)
 	return strings.Join(parts, ", ")
+}
+
+// usedOldBearer reports whether the machine's old bearer token has been used since its last check, although the machine has
+// switched to a certificate. This means that the machine lost its key, or that somebody else has the token.
+func usedOldBearer(m wire.Machine) bool {
+	at := m.Credential.BarredAt
+	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
+}
+
+// usedOldGeneration reports whether an outdated credential has been used since the machine last checked in. This suggests
+// that its disk was restored or copied.
+func usedOldGeneration(m wire.Machine) bool {
+	at := m.Credential.BehindAt
+	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }

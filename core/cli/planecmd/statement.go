@@ -22,27 +22,11 @@ import (
 // harmful after the compromise has ended. The plane supplies two parts of a statement: the version, and the
 // plane URLs that the statement applies to. fleet therefore checks both before signing.
 
-func alsoFlag() command.Flag {
-	return command.Strings(nil, "also", "confirm that `URL` also belongs to this plane; may be given more than once")
-}
-
-// also returns the normalized URLs from the --also flags.
-func also(c *command.Call) (urls []string, err error) {
-	for _, text := range c.StringSlice("also") {
-		u, err := wire.PlaneURL(text)
-		if err != nil {
-			return nil, fault.Usagef("--also: %s", err)
-		}
-		urls = append(urls, u)
-	}
-	return urls, nil
-}
-
 // sign creates a statement and has fleet-host sign it.
-func (s *SignedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
+func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
-	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.What, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
-	if s.What == wire.MaterialURL {
+	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.material, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
+	if s.material == wire.MaterialURL {
 		st.URL = value
 	} else {
 		st.RootsPEM = value
@@ -57,9 +41,9 @@ func (s *SignedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	if err != nil {
 		return err
 	}
-	args := []string{"sign-statement", "--plane", s.Known.URL()}
-	if k := s.call.String("key"); k != "" {
-		args = append(args, "--key", k)
+	args := []string{"sign-statement", "--plane", s.plane.URL()}
+	if s.opts.key != "" {
+		args = append(args, "--key", s.opts.key)
 	}
 	// Raw is safe here, because fleet-host has already escaped the control characters in its standard
 	// error.
@@ -70,32 +54,34 @@ func (s *SignedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	if exit != 0 {
 		return fault.New(exit, "not_signed", "the statement was not signed")
 	}
-	req.Statement, req.Signature = string(b), signature
-	return s.Known.KeepURLs(ctx, st.URL, st.Planes...)
+	req.Statement = string(b)
+	req.Signature = signature
+	return s.plane.KeepURLs(ctx, st.URL, st.Planes...)
 }
 
 // checkReported validates the two statement fields that the plane supplied: the version and the URLs.
-func (s *SignedMover) checkReported(st *wire.Statement, now time.Time) error {
-	if !slices.Contains(st.Planes, s.Known.URL()) {
-		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.Known.URL())
+func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
+	if !slices.Contains(st.Planes, s.plane.URL()) {
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but the highest version that fleet can sign at this time is %d", st.Version, most).
 			WithHint("check the clock of this computer, and try again in a minute; if the error persists, the plane may have been taken over")
 	}
-	known, err := s.Known.URLs()
+	known, err := s.plane.URLs()
 	if err != nil {
 		return err
 	}
-	more, err := also(s.call)
+	confirmed, err := s.opts.confirmedURLs()
 	if err != nil {
 		return err
 	}
 	var unknown []string
 	again := s.call.Without("") // the whole command line
 	for _, u := range st.Planes {
-		if !slices.Contains(known.Known, u) && !slices.Contains(more, u) && u != st.URL {
-			unknown, again = append(unknown, u), append(again, "--also", u)
+		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.URL {
+			unknown = append(unknown, u)
+			again = append(again, "--also", u)
 		}
 	}
 	if len(unknown) > 0 {

@@ -1,0 +1,50 @@
+package clitest
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/cli/view"
+)
+
+var update = flag.Bool("update", false, "write the golden files anew")
+
+// Golden compares a text with the file testdata/NAME.golden.
+func Golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("testdata", name+".golden")
+	if *update {
+		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got != string(want) {
+		t.Errorf("%s differs; got:\n%s\nwant:\n%s", path, got, want)
+	}
+}
+
+// GoldenTable compares a table with a golden file. It prints the table 80 columns wide, then with colors, then 200
+// columns wide.
+func GoldenTable(t *testing.T, name string, g *view.Grid) {
+	t.Helper()
+	var plain, colored, wide strings.Builder
+	for _, s := range []view.Screen{{W: &plain, Width: 80}, {W: &colored, Width: 80, Color: true}, {W: &wide, Width: 200}} {
+		if err := g.Write(s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, l := range strings.Split(plain.String(), "\n") {
+		if n := utf8.RuneCountInString(l); n > 80 || strings.HasSuffix(l, " ") {
+			t.Errorf("%s: a line of %d characters: %q", name, n, l)
+		}
+	}
+	Golden(t, name, plain.String()+"\n"+strings.ReplaceAll(colored.String(), "\x1b", "ESC")+"\n"+wide.String())
+}

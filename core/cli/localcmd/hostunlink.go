@@ -1,0 +1,46 @@
+package localcmd
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+)
+
+type hostUnlinkOptions struct {
+	machine string
+}
+
+func hostUnlinkCommand() *command.Command {
+	var opts hostUnlinkOptions
+	return &command.Command{
+		Name:       "unlink",
+		Args:       "MACHINE",
+		Summary:    "remove a link",
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.machine},
+		Run:        func(ctx context.Context, c *command.Call) error { return runHostUnlink(ctx, c, opts) },
+	}
+}
+
+func runHostUnlink(ctx context.Context, c *command.Call, opts hostUnlinkOptions) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	plane, links, err := loadLinks(c)
+	if err != nil {
+		return err
+	}
+	l, found, err := operator.FindLink(links, opts.machine, true)
+	if err != nil {
+		return err
+	}
+	if !found {
+		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
+	}
+	_, err = plane.RemoveLink(ctx, l.Machine)
+	return err
+}

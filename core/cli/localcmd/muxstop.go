@@ -1,0 +1,47 @@
+package localcmd
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/wire"
+)
+
+func muxStopCommand() *command.Command {
+	return &command.Command{
+		Name:    "stop",
+		Summary: "close all shared connections",
+		Flags:   command.JSONFlags(false),
+		Run:     runMuxStop,
+	}
+}
+
+func runMuxStop(ctx context.Context, c *command.Call) error {
+	m, err := askMux(ctx, c, mux.OpStop)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		m.Running = false
+		m.Connections = []wire.MuxConnection{}
+		return c.Print(m)
+	}
+	switch clients := countClients(m); {
+	case !m.Running:
+		c.Notef("no shared connections")
+	case clients > 0:
+		c.Notef("stopped; %s again automatically", view.Count(clients, "client connects", "clients connect"))
+	default:
+		c.Notef("stopped")
+	}
+	return nil
+}
+
+func countClients(m *wire.Mux) (clients int) {
+	for _, w := range m.Connections {
+		clients += w.Clients
+	}
+	return clients
+}

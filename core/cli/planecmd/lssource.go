@@ -1,0 +1,77 @@
+package planecmd
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// machineSource fetches the machines that fleet ls lists.
+type machineSource interface {
+	all(ctx context.Context) (wire.Machines, error)
+	// eachPage calls f for each part of the list. "memory" is the approximate size of that part in bytes.
+	eachPage(ctx context.Context, f func(page wire.Machines, memory int) error) error
+}
+
+// filteredMachines fetches the machines that match the selector flags.
+type filteredMachines struct {
+	client *planeclient.Client
+	filter wire.MachineFilter
+}
+
+func (s filteredMachines) all(ctx context.Context) (wire.Machines, error) {
+	return s.client.Machines(ctx, s.filter)
+}
+
+func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	return s.client.EachPage(ctx, s.filter, f)
+}
+
+// namedMachines fetches the machines that are named as arguments.
+type namedMachines struct {
+	client   *planeclient.Client
+	names    []string // IDs, names or prefixes; at least one
+	watching bool     // set after the first successful fetch; from then on, a missing machine is not an error
+}
+
+func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
+	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
+	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
+	unique, _ := n.client.Resolve(ctx, n.names[1:])
+	for i, name := range n.names {
+		if m, ok := unique[name]; ok && i > 0 {
+			list.Machines = append(list.Machines, m)
+			continue
+		}
+		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
+		switch {
+		case err == nil && len(found.Machines) == 0:
+			err = fanout.NoMachine(name, found.Similar)
+		case found.More > 0:
+			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)", name, len(found.Machines)+found.More, len(found.Machines)).
+				WithHint("use a longer prefix, or a selector")
+		}
+		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {
+			return list, err
+		}
+		list.PlaneTime = found.PlaneTime
+		list.GateRefused = found.GateRefused
+		list.Machines = append(list.Machines, found.Machines...)
+	}
+	n.watching = true
+	planeclient.SortMachines(list.Machines)
+	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })
+	return list, nil
+}
+
+func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	list, err := n.all(ctx)
+	if err != nil {
+		return err
+	}
+	return f(list, 0) // the whole list is in memory already
+}

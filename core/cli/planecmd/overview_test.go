@@ -1,0 +1,19 @@
+package planecmd
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestOverviewFitsInTenLines(t *testing.T) {
+	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: clitest.IDWeb}}
+	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
+		FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
+	// The overview prints one line before the rows and one after, so eight rows make ten lines.
+	if len(rows) != 8 {
+		t.Error(rows)
+	}
+}

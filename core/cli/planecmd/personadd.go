@@ -1,0 +1,87 @@
+package planecmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+)
+
+type personAddOptions struct {
+	name    string
+	role    string
+	expires time.Duration
+	out     secretOutput
+}
+
+func personAddCommand() *command.Command {
+	var opts personAddOptions
+	return &command.Command{
+		Name:    "add",
+		Args:    "NAME",
+		Summary: "invite a person",
+		Help:    "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can change a member to an owner.",
+		Flags: command.Flags{
+			command.String(&opts.role, "role", "member", "`ROLE`: member or owner"),
+			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
+			opts.out.flag(),
+		},
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonAdd(ctx, c, opts) },
+	}
+}
+
+func (o personAddOptions) check(c *command.Call) error {
+	switch {
+	case wire.CheckName(o.name) != nil:
+		return fault.Usagef("%q: %s", o.name, wire.ErrName)
+	case o.role != wire.RoleOwner && o.role != wire.RoleMember:
+		return fault.Usagef("--role must be member or owner, not %q", o.role)
+	}
+	return o.out.check(c)
+}
+
+func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.expires.Seconds()})
+	if err != nil {
+		return err
+	}
+	if err := opts.out.write(c, invited.Invitation); err != nil {
+		return err
+	}
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, invited.Role, invited.ExpiresAt)
+	c.Notef("  fleet login %s%s --invite-file %s", plane.URL(), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
+	return nil
+}
+
+// pinFlag returns the --ca-pin flag that a person needs for their first login to this plane. It returns "" if
+// the plane has a publicly trusted certificate.
+func pinFlag(rootsPEM string) string {
+	block, _ := pem.Decode([]byte(rootsPEM))
+	if block == nil {
+		return ""
+	}
+	root, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf(" --ca-pin sha256:%x", sha256.Sum256(root.RawSubjectPublicKeyInfo))
+}

@@ -1,0 +1,69 @@
+package planecmd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+func rotateCACommand() *command.Command {
+	var opts signedOptions
+	return &command.Command{
+		Name:    "ca",
+		Args:    "--to PIN|FILE [--leave MACHINE…]",
+		Summary: "change the root certificate of the plane on all machines",
+		Help: `First run planed ca new-root on the plane's host. It creates a root and prints its pin. After
+a SIGHUP, the plane uses a certificate that both roots verify.
+
+fleet signs the new root with your SSH key, because a machine accepts it only from one of its
+signers (fleet install --signers). A machine tests a connection that only the new root
+verifies. It keeps the old root if that fails.
+
+The steps are those of fleet rotate gate. After the last step, machines no longer trust the
+old root. A machine that was offline returns by itself until the next planed ca renew.
+
+--abort signs the old root again. After the rotation, other people must log in again with the
+new pin. If --timeout ends first, the exit code is 8.`,
+		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, or a file with its certificate")...),
+		Max:   -1,
+		Run:   func(ctx context.Context, c *command.Call) error { return runRotateCA(ctx, c, opts) },
+	}
+}
+
+func runRotateCA(ctx context.Context, c *command.Call, opts signedOptions) error {
+	if err := opts.check(c, wire.MaterialTrust); err != nil {
+		return err
+	}
+	if err := checkNewRoot(opts); err != nil {
+		return err
+	}
+	plane, client, err := operator.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
+	return runRollout(ctx, c, client, mover, opts.rolloutOptions)
+}
+
+// checkNewRoot checks that --to is a pin or an existing file. signedMover.newRoot reads the certificate later.
+func checkNewRoot(opts signedOptions) error {
+	if !opts.toSet {
+		return nil
+	}
+	if strings.HasPrefix(opts.to, "sha256:") {
+		_, err := planeclient.ParsePin(opts.to)
+		return err
+	}
+	if _, err := os.Stat(opts.to); err != nil {
+		return fmt.Errorf("cannot read the new root: %w", err)
+	}
+	return nil
+}

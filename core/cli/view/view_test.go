@@ -1,0 +1,62 @@
+package view_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"unicode"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+)
+
+// A plane that was taken over can send rows of a megabyte.
+func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
+	huge := strings.Repeat("x", 100_000)
+	rows := [][]string{{huge, "last"}}
+	for range 100 {
+		rows = append(rows, []string{"a", "b"})
+	}
+	var out strings.Builder
+	run := func(_ context.Context, c *command.Call) error {
+		l := view.NewLongList(c, func(rows [][]string) *view.Grid {
+			g := &view.Grid{Head: []string{"A", "B"}}
+			for _, r := range rows {
+				g.Add(view.Words(r...)...)
+			}
+			return g
+		})
+		if err := l.Add(&rows[0], view.TableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
+			t.Errorf("the huge row is not printed at once: %v", err)
+		}
+		for i := range rows[1:] {
+			l.Add(&rows[1+i], 1)
+		}
+		l.End(nil, "")
+		return c.Stdout.Columns(rows)
+	}
+	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "ls", Run: run}}}
+	if exit := app.Main([]string{"fleet", "ls"}, command.IO{Stdout: &out, Stderr: &out}); exit != 0 || out.Len() > 3*len(huge) {
+		t.Errorf("exit %d after %d bytes", exit, out.Len())
+	}
+}
+
+func FuzzCleanAndFit(f *testing.F) {
+	f.Add("plain", 3)
+	f.Add("\x1b[2J\x9b31m\u202e\u200b\xff", 4)
+	f.Fuzz(func(t *testing.T, s string, n int) {
+		if n < 1 || n > 1000 {
+			return
+		}
+		got := view.Fit(s, n)
+		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
+			t.Errorf("%q", got)
+		}
+		for _, r := range got {
+			if unicode.IsControl(r) || unicode.Is(unicode.Cf, r) {
+				t.Errorf("%q", got)
+			}
+		}
+	})
+}
