@@ -18,16 +18,21 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type idOptions struct {
+	audience bool
+}
+
 func idCommand() *command.Command {
+	var opts idOptions
 	return &command.Command{Name: "id", Summary: "print the machine ID, or the machine's address for orders",
-		Flags: append(command.JSONFlags(false), command.Bool(nil, "audience", "print the address that fleet needs to encrypt orders for this machine")),
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience", "print the address that fleet needs to encrypt orders for this machine")),
 		Run: inDirs(func(_ context.Context, c *command.Call, d place.Dirs) error {
 			machine := credential.Open(credential.Dir(d.Data)).Machine()
 			if machine == "" {
 				return fault.New(fault.NotFound, "no_credential", "no credential is installed in %s", d.Data)
 			}
 			doc := idDoc{Schema: schemaID, Machine: machine, OrderAudience: agent.OrderAudience(d.Data)}
-			if c.Bool("audience") {
+			if opts.audience {
 				recipient, err := agent.OrderRecipient(d.Data)
 				if err != nil {
 					return err
@@ -37,7 +42,7 @@ func idCommand() *command.Command {
 			switch {
 			case c.WantsJSON():
 				return c.Print(doc)
-			case c.Bool("audience"):
+			case opts.audience:
 				c.Stdout.Println(doc.OrderAddress)
 				return nil
 			}
@@ -56,28 +61,36 @@ type idDoc struct {
 	OrderAddress  string `json:"order_address,omitempty"` // only with --audience
 }
 
+type tokenOptions struct {
+	verb      string
+	workspace string
+	lifetime  time.Duration
+	all       bool
+}
+
 func tokenCommand() *command.Command {
+	var opts tokenOptions
 	return &command.Command{Name: "token", Args: "[revoke --all]", Summary: "print a new token for the agent's socket, or revoke all tokens",
-		Max: 1,
+		Max: 1, Positional: []*string{&opts.verb},
 		Flags: append(command.JSONFlags(false),
-			command.String(nil, "workspace", "", "create a token for workspace `W` only"),
-			command.Duration(nil, "lifetime", 0, "the token expires after `D` (default 12h)"),
-			command.Bool(nil, "all", "with revoke: revoke all tokens")),
+			command.String(&opts.workspace, "workspace", "", "create a token for workspace `W` only"),
+			command.Duration(&opts.lifetime, "lifetime", 0, "the token expires after `D` (default 12h)"),
+			command.Bool(&opts.all, "all", "with revoke: revoke all tokens")),
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			switch {
-			case c.Arg(0) == "revoke":
-				return revokeTokens(ctx, c, d)
-			case c.Arg(0) != "":
-				return fault.Usagef("unknown argument %q; to revoke tokens, run agentd token revoke --all", c.Arg(0))
-			case c.Bool("all"):
+			case opts.verb == "revoke":
+				return revokeTokens(ctx, c, d, opts)
+			case opts.verb != "":
+				return fault.Usagef("unknown argument %q; to revoke tokens, run agentd token revoke --all", opts.verb)
+			case opts.all:
 				return fault.Usagef("--all can only be used with revoke")
 			}
-			return mintToken(ctx, c, d)
+			return mintToken(ctx, c, d, opts)
 		})}
 }
 
-func mintToken(ctx context.Context, c *command.Call, d place.Dirs) error {
-	req := wire.TokenMint{Workspace: c.String("workspace"), LifetimeS: c.Span("lifetime").Seconds()}
+func mintToken(ctx context.Context, c *command.Call, d place.Dirs, opts tokenOptions) error {
+	req := wire.TokenMint{Workspace: opts.workspace, LifetimeS: opts.lifetime.Seconds()}
 	minted, err := newToken(ctx, d.Runtime, req)
 	if err != nil {
 		return err
@@ -97,8 +110,8 @@ type revokedDoc struct {
 	Revoked int    `json:"revoked"`
 }
 
-func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs) error {
-	if !c.Bool("all") {
+func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs, opts tokenOptions) error {
+	if !opts.all {
 		return fault.Usagef("revoke needs --all; single tokens cannot be revoked")
 	}
 	n := revokedDoc{Schema: schemaRevoked}
@@ -112,12 +125,17 @@ func revokeTokens(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return nil
 }
 
+type bridgeOptions struct {
+	mint bool
+}
+
 func bridgeCommand() *command.Command {
+	var opts bridgeOptions
 	return &command.Command{Name: "bridge", Summary: "connect standard input and output to the agent's socket",
-		Flags: command.Flags{command.Bool(nil, "mint", "connect to the socket that creates tokens")},
+		Flags: command.Flags{command.Bool(&opts.mint, "mint", "connect to the socket that creates tokens")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			name := place.AgentSocket
-			if c.Bool("mint") {
+			if opts.mint {
 				name = place.MintSocket
 			}
 			return bridge(ctx, filepath.Join(d.Runtime, name), c.Stdin, c.Stdout.Raw())

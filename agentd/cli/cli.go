@@ -26,10 +26,7 @@ func Main(args []string, std command.IO, version string) int {
 func App(version string) *command.App {
 	return &command.App{
 		Name: "agentd", Summary: "connect this machine to its plane, and let people run commands on it", Version: version, Examples: examples,
-		Flags: command.Flags{
-			command.String(nil, "data", "", "the agent's data `DIR`"),
-			command.String(nil, "runtime", "", "the `DIR` of the agent's sockets"),
-		},
+		Flags: new(globalOptions).flags(),
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
 			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(),
@@ -38,10 +35,28 @@ func App(version string) *command.App {
 	}
 }
 
+// globalOptions holds the flags that every command has.
+type globalOptions struct {
+	data, runtime string
+}
+
+func (o *globalOptions) flags() command.Flags {
+	return command.Flags{
+		command.String(&o.data, "data", "", "the agent's data `DIR`"),
+		command.String(&o.runtime, "runtime", "", "the `DIR` of the agent's sockets"),
+	}
+}
+
+func globalsOf(c *command.Call) (o globalOptions) {
+	c.Bind(o.flags())
+	return o
+}
+
 // dirs finds the directories of the installation that the command acts on.
 func dirs(ctx context.Context, c *command.Call) (place.Dirs, account.Account, error) {
 	a := account.Current(ctx)
-	d, err := installation.Find(a, c.Getenv, c.String("data"), c.String("runtime"))
+	globals := globalsOf(c)
+	d, err := installation.Find(a, c.Getenv, globals.data, globals.runtime)
 	return d, a, err
 }
 

@@ -9,17 +9,22 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type credentialInstallOptions struct {
+	replace bool
+}
+
 func credentialCommand() *command.Command {
+	var opts credentialInstallOptions
 	return &command.Command{Name: "credential", Summary: "manage this machine's credential", Sub: []*command.Command{{
 		Name: "install", Summary: "install a credential from standard input",
 		Help: "The input is a " + wire.SchemaCredential + " document. Installing the same credential again\n" +
 			"changes nothing. Without --replace, a credential that works is never replaced.",
-		Flags: append(command.JSONFlags(false), command.Bool(nil, "replace", "replace a credential even if it works")),
-		Run:   inDirs(installCredential),
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.replace, "replace", "replace a credential even if it works")),
+		Run:   inDirs(opts.run),
 	}}}
 }
 
-func installCredential(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
 	doc, err := credential.ReadDocument(c.Stdin)
 	if err != nil {
 		return err
@@ -27,7 +32,7 @@ func installCredential(ctx context.Context, c *command.Call, d place.Dirs) error
 	if err := makeData(d.Data); err != nil {
 		return err
 	}
-	outcome, err := credential.Open(credential.Dir(d.Data)).Install(doc, c.Bool("replace"))
+	outcome, err := credential.Open(credential.Dir(d.Data)).Install(doc, opts.replace)
 	if err != nil {
 		return err
 	}

@@ -23,16 +23,22 @@ func probe(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return c.Show(s, err, func() error { printReadiness(c.Stdout, s); return nil })
 }
 
+type logsOptions struct {
+	follow bool
+	lines  int
+}
+
 func logsCommand() *command.Command {
+	var opts logsOptions
 	return &command.Command{Name: "logs", Summary: "show the log of the agent",
 		Help: "The command reads the log files, so it also works while the agent does not run.",
 		Flags: command.Flags{
-			command.Bool(nil, "f", "keep printing new lines").Alias("follow"),
-			command.Int[int](nil, "n", 100, "start with the last `N` lines").Alias("lines")},
+			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines")},
 		Run: inInstallation(func(ctx context.Context, c *command.Call, d place.Dirs) error {
-			if c.Int("n") < 0 {
-				return fault.Usagef("-n must be at least 0, not %d", c.Int("n"))
+			if opts.lines < 0 {
+				return fault.Usagef("-n must be at least 0, not %d", opts.lines)
 			}
-			return logfile.Print(ctx, filepath.Join(d.Data, place.LogFile), c.Int("n"), c.Bool("f"), c.Stdout.Lines())
+			return logfile.Print(ctx, filepath.Join(d.Data, place.LogFile), opts.lines, opts.follow, c.Stdout.Lines())
 		})}
 }

@@ -38,8 +38,22 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type enrollOptions struct {
+	plane              string
+	caPin              string
+	artifactSigners    string
+	signers            string
+	initialSigners     string
+	gateTokenFile      string
+	serviceManager     string
+	replace            bool
+	noQR               bool
+	artifactSignersSet bool
+	proxy              proxyflag.Options
+}
+
 func enrollCommand(version string) *command.Command {
-	proxyOptions := new(proxyflag.Options)
+	var opts enrollOptions
 	return &command.Command{Name: "enroll", Summary: "show a short code, wait until a person approves it, and install the agent",
 		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
 bundle runs this command. You can also run it from an unpacked artifact.
@@ -51,18 +65,18 @@ agent then gets its credential, is registered as a service and checks in.
 The scope is system for root, and user for any other account. After an interruption,
 run the command again to finish. An admitted machine needs no second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
-		Flags: command.JSONFlags(true).With(proxyOptions.Flags()...).With(
-			command.String(nil, "plane", "", "the plane's `URL`"),
-			command.String(nil, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
-			command.String(nil, "artifact-signers", "", "`FILE` with the public keys that verify artifacts"),
-			command.String(nil, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
-			command.String(nil, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
-			command.String(nil, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
-			command.String(nil, "service-manager", "auto", "`NAME` of the service manager plugin"),
-			command.Bool(nil, "replace", "enroll this machine even if it is admitted at another plane"),
-			command.Bool(nil, "no-qr", "do not show a QR code of the URL"),
+		Flags: command.JSONFlags(true).With(opts.proxy.Flags()...).With(
+			command.String(&opts.plane, "plane", "", "the plane's `URL`"),
+			command.String(&opts.caPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
+			command.String(&opts.artifactSigners, "artifact-signers", "", "`FILE` with the public keys that verify artifacts").WasSet(&opts.artifactSignersSet),
+			command.String(&opts.signers, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
+			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
+			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
+			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
+			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
+			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, version, proxyOptions) }}
+		Run: func(ctx context.Context, c *command.Call) error { return runEnroll(ctx, c, opts, version) }}
 }
 
 // schemaEnroll is the schema of the document that the command prints when it is done. With --jsonl, the command
@@ -87,6 +101,8 @@ type enrollDoc struct {
 // enrolling holds the state of one `agentd enroll` run.
 type enrolling struct {
 	*command.Call
+	opts     enrollOptions
+	globals  globalOptions
 	version  string
 	planeURL string
 	scope    string
@@ -99,18 +115,18 @@ type enrolling struct {
 	doc      enrollDoc
 }
 
-func runEnroll(ctx context.Context, c *command.Call, version string, proxyOptions *proxyflag.Options) error {
+func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	e := &enrolling{Call: c, version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
-	if c.String("plane") == "" {
+	e := &enrolling{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
+	if opts.plane == "" {
 		return fault.Usagef("--plane URL is required")
 	}
 	var err error
-	if e.planeURL, err = wire.PlaneURL(c.String("plane")); err != nil {
+	if e.planeURL, err = wire.PlaneURL(opts.plane); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
-	choice, err := proxyOptions.Read(c, false)
+	choice, err := opts.proxy.Read(c, false)
 	if err != nil {
 		return err
 	}
@@ -121,13 +137,13 @@ func runEnroll(ctx context.Context, c *command.Call, version string, proxyOption
 	if err != nil {
 		return err
 	}
-	machine, err := admitted(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, c.Bool("replace"))
+	machine, err := admitted(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replace)
 	if err != nil {
 		return err
 	}
 	e.proxy = planProxy(ctx, c, e.dirs, choice)
 	roots := planeclient.SystemRoots
-	if pin := c.String("ca-pin"); pin != "" {
+	if pin := opts.caPin; pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
 			return e.proxy.advise(err)
 		}
@@ -201,14 +217,14 @@ func (e *enrolling) printResult() error {
 // artifactSigners returns the path of the key file that verifies artifacts. It defaults to the file that an
 // earlier install stored.
 func (e *enrolling) artifactSigners() string {
-	return cmp.Or(e.String("artifact-signers"), filepath.Join(e.dirs.Data, enroll.SignersFile))
+	return cmp.Or(e.opts.artifactSigners, filepath.Join(e.dirs.Data, enroll.SignersFile))
 }
 
 // bundle verifies the artifact that this program is part of.
 func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	file := e.artifactSigners()
 	b, err := artifact.ReadFile(file, maxKeyFile)
-	if errors.Is(err, fs.ErrNotExist) && !e.IsSet("artifact-signers") {
+	if errors.Is(err, fs.ErrNotExist) && !e.opts.artifactSignersSet {
 		return nil, fault.Usagef("--artifact-signers FILE is required").WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")
 	}
 	if err != nil {
@@ -232,10 +248,11 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 // --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
 func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	flag := "signers"
-	if e.String(flag) == "" && !admitted {
+	file := e.opts.signers
+	if file == "" && !admitted {
 		flag = "initial-signers"
+		file = e.opts.initialSigners
 	}
-	file := e.String(flag)
 	if file == "" {
 		return nil, nil
 	}
@@ -280,7 +297,7 @@ func (e *enrolling) writeSigners(keys []byte) error {
 // signers. If the approval fails, the stored signers are left unchanged.
 func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []byte) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
-	machine, err := admitted(creds, e.planeURL, e.Bool("replace"))
+	machine, err := admitted(creds, e.planeURL, e.opts.replace)
 	if err != nil {
 		return err
 	}
@@ -315,7 +332,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err := e.writeSigners(signers); err != nil {
 		return err
 	}
-	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.Bool("replace") || machine != ""); err != nil {
+	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.opts.replace || machine != ""); err != nil {
 		return err
 	}
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
@@ -327,7 +344,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 
 // gate reads the gate token, if a file is given.
 func (e *enrolling) gate() (*wire.CredentialGate, error) {
-	file := e.String("gate-token-file")
+	file := e.opts.gateTokenFile
 	if file == "" {
 		return nil, nil
 	}
@@ -351,7 +368,7 @@ func (e *enrolling) show(a wire.EnrollAnswer) {
 	if e.JSONLines {
 		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
 	}
-	if command.IsTerminal(e.Stderr) && !e.Bool("no-qr") {
+	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
 		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
 	}
 	e.Notef("open  %s", a.URL)
@@ -375,7 +392,7 @@ func (e *enrolling) checkService(ctx context.Context, id string) error {
 // `checked` is the output of `register --check`.
 func (e *enrolling) fitRuntime(checked []byte) {
 	_, err := os.Stat(filepath.Join(e.dirs.Data, place.ServiceFile))
-	if err == nil || e.String("runtime") != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
+	if err == nil || e.globals.runtime != "" || !strings.HasPrefix(e.dirs.Runtime, "/run/user/") {
 		return
 	}
 	var chosen wire.Registered
@@ -389,7 +406,7 @@ func (e *enrolling) fitRuntime(checked []byte) {
 func (e *enrolling) register(ctx context.Context, version string, more ...string) (out []byte, said string, err error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(e.dirs.Data, version, artifact.Plugins), append([]string{"register",
-		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.scope, "--manager", e.String("service-manager")}, more...)...)
+		"--data", e.dirs.Data, "--runtime", e.dirs.Runtime, "--scope", e.scope, "--manager", e.opts.serviceManager}, more...)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second

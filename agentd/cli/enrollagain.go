@@ -64,7 +64,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 		return false, nil
 	case roots == planeclient.SystemRoots || planeclient.HasRoot(p.RootsPEM, roots):
 		return false, nil
-	case e.Bool("replace"):
+	case e.opts.replace:
 		return true, nil
 	}
 	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but another root certificate", machine).

@@ -18,7 +18,7 @@ func (e *enrolling) findDirs() error {
 		e.scope = place.System // a user-scope service of root might stop when root logs out
 	}
 	var err error
-	if d := e.String("data"); d != "" {
+	if d := e.globals.data; d != "" {
 		if e.dirs.Data, err = filepath.Abs(d); err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func (e *enrolling) findDirs() error {
 	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
 		e.dirs.Runtime = rec.RuntimeDir // keep the recorded directory: the agent and its sessions have their sockets in it
 	}
-	if r := e.String("runtime"); r != "" {
+	if r := e.globals.runtime; r != "" {
 		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
 			return err
 		}

@@ -15,20 +15,26 @@ import (
 // restartTimeout is how long `agentd login` waits for an agent that has announced its restart.
 const restartTimeout = 15 * time.Second
 
+type loginOptions struct {
+	keep    bool
+	process int
+}
+
 func loginCommand() *command.Command {
+	var opts loginOptions
 	return &command.Command{Name: "login", Summary: "print a token for starting sessions with the environment of this login",
 		Help: `Sessions that are started with the token get the variables, the umask and the limits of the shell in
 which you run this command. fleet runs it once on each SSH connection.`,
-		Flags: command.Flags{command.Bool(nil, "keep", "print no token; store the environment for orders, as fleet install does"),
-			command.Int[int](nil, "process", 0, "use the variables with which the process `PID` started (Linux only)")},
+		Flags: command.Flags{command.Bool(&opts.keep, "keep", "print no token; store the environment for orders, as fleet install does"),
+			command.Int(&opts.process, "process", 0, "use the variables with which the process `PID` started (Linux only)")},
 		Run: func(ctx context.Context, c *command.Call) error {
 			d, acct, err := dirs(ctx, c)
 			if err != nil {
 				return err
 			}
-			l := login.Read(ctx, acct.Home, login.Initial(c.Int("process")))
+			l := login.Read(ctx, acct.Home, login.Initial(opts.process))
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
-			if c.Bool("keep") {
+			if opts.keep {
 				return login.Keep(d.Data, l)
 			}
 			for {

@@ -44,11 +44,12 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d place.Dirs)
 	return func(ctx context.Context, c *command.Call) error {
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
-		data := c.String("data")
+		globals := globalsOf(c)
+		data := globals.data
 		if data == "" {
 			data = installation.OfProgram()
 		}
-		d, err := installation.Find(account.Current(ctx), c.Getenv, data, c.String("runtime"))
+		d, err := installation.Find(account.Current(ctx), c.Getenv, data, globals.runtime)
 		if err != nil {
 			return err
 		}

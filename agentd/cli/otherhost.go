@@ -45,8 +45,8 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 
 // requireThisHost returns an error if the installation belongs to another host. With --adopt, it assigns the
 // installation to this host instead.
-func requireThisHost(c *command.Call, data string) error {
-	if c.Bool("adopt") {
+func requireThisHost(data string, adopt bool) error {
+	if adopt {
 		return installation.Adopt(data)
 	}
 	if foreign, err := installation.Foreign(data); !foreign {

@@ -26,17 +26,22 @@ import (
 	"fleet.example/fleet/core/printable"
 )
 
+type runOptions struct {
+	listen string
+}
+
 func runCommand(version string) *command.Command {
+	var opts runOptions
 	return &command.Command{Name: "run", Summary: "run the agent in the foreground, as service managers do",
 		Help: "If a person has stopped the agent with `agentd stop`, this command exits at once with code 0.\n" +
 			"SIGTERM stops the agent. SIGHUP makes it read its credential files again.",
-		Flags: command.Flags{command.String(nil, "listen", "", "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
-		Run:   func(ctx context.Context, c *command.Call) error { return run(ctx, c, version) }}
+		Flags: command.Flags{command.String(&opts.listen, "listen", "", "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
+		Run:   func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts, version) }}
 }
 
-func run(ctx context.Context, c *command.Call, version string) error {
-	if addr := c.String("listen"); addr != "" {
-		if _, err := place.Loopback(addr); err != nil {
+func run(ctx context.Context, c *command.Call, opts runOptions, version string) error {
+	if opts.listen != "" {
+		if _, err := place.Loopback(opts.listen); err != nil {
 			return fault.Usagef("cannot listen: %s", err)
 		}
 	}
@@ -73,7 +78,7 @@ func run(ctx context.Context, c *command.Call, version string) error {
 	defer flush()
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: version, Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: c.String("listen")}
+		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)

@@ -15,13 +15,18 @@ import (
 
 const maxKeyFile = 1 << 20
 
+type signersAddOptions struct {
+	ordersOnly bool
+}
+
 func signersCommand() *command.Command {
+	var add signersAddOptions
 	return &command.Command{Name: "signers", Summary: "manage the keys whose signatures this machine accepts",
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: inDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: command.Flags{command.Bool(nil, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots")},
-				Run:   inDirs(addSigners)},
+				Flags: command.Flags{command.Bool(&add.ordersOnly, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots")},
+				Run:   inDirs(add.run)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Run: inDirs(removeSigners)},
 		}}
 }
@@ -40,7 +45,7 @@ func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 	})
 }
 
-func addSigners(_ context.Context, c *command.Call, d place.Dirs) error {
+func (opts *signersAddOptions) run(_ context.Context, c *command.Call, d place.Dirs) error {
 	keys, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
 	switch {
 	case err != nil:
@@ -48,7 +53,7 @@ func addSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 	case len(keys) > maxKeyFile:
 		return fault.Usagef("standard input is too long (limit %d bytes)", maxKeyFile)
 	}
-	added, err := signers.Add(d.Data, keys, c.Bool("orders-only"))
+	added, err := signers.Add(d.Data, keys, opts.ordersOnly)
 	if err != nil {
 		return err
 	}

@@ -84,31 +84,37 @@ func locked(data string) bool {
 	return errors.Is(filelock.TryShared(f), filelock.ErrHeld)
 }
 
+type startOptions struct {
+	unlessStopped bool
+	adopt         bool
+}
+
 func startCommand(version string) *command.Command {
+	var opts startOptions
 	return &command.Command{Name: "start", Summary: "start the agent",
-		Flags: append(command.JSONFlags(false), command.Bool(nil, "unless-stopped", "do not start an agent that a person stopped"),
-			command.Bool(nil, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.unlessStopped, "unless-stopped", "do not start an agent that a person stopped"),
+			command.Bool(&opts.adopt, "adopt", "if this host replaces another one with the same home directory, take over that host's installation")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			in := inDirs
-			if c.Bool("adopt") {
+			if opts.adopt {
 				in = inInstallation
 			}
-			return in(func(ctx context.Context, c *command.Call, d place.Dirs) error { return start(ctx, c, d, version) })(ctx, c)
+			return in(func(ctx context.Context, c *command.Call, d place.Dirs) error { return start(ctx, c, d, opts, version) })(ctx, c)
 		}}
 }
 
 // start removes the latch, unless --unless-stopped is given, and starts the service
 // if it is not running.
-func start(ctx context.Context, c *command.Call, d place.Dirs, version string) error {
+func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions, version string) error {
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
-	err := requireThisHost(c, d.Data)
+	err := requireThisHost(d.Data, opts.adopt)
 	if err != nil {
 		return err
 	}
 	mint := newLocal(d.Runtime)
-	if c.Bool("unless-stopped") {
+	if opts.unlessStopped {
 		if latch.Stop(d).Present() {
 			return errStopped()
 		}

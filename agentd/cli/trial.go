@@ -42,16 +42,23 @@ const (
 	trialEvery  = 200 * time.Millisecond
 )
 
+type overseeOptions struct {
+	artifact string
+	within   time.Duration
+	process  int
+}
+
 func overseeCommand() *command.Command {
-	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Hidden: true,
+	var opts overseeOptions
+	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Positional: []*string{&opts.artifact}, Hidden: true,
 		Summary: "wait until a new version has checked in, and return to the old one if it does not",
-		Flags: command.Flags{command.Duration(nil, "within", trialWithin, "how `LONG` to wait"),
-			command.Int[int](nil, "process", 0, "process `ID` of the agent, which is the parent of this process")},
+		Flags: command.Flags{command.Duration(&opts.within, "within", trialWithin, "how `LONG` to wait"),
+			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d place.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
-			o := &overseer{dirs: d, artifact: c.Arg(0), log: log, mint: newLocal(d.Runtime), agent: c.Int("process")}
+			o := &overseer{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
 			o.mint.http.Timeout = leaveWithin
-			return o.run(ctx, c.Span("within"))
+			return o.run(ctx, opts.within)
 		})}
 }
 

@@ -39,16 +39,22 @@ import (
 // order.
 const reportWithin = 5 * time.Minute
 
-func lostWorkFlag() command.Flag {
-	return command.Bool(nil, "accept-lost-work", "uninstall even if workspaces and running sessions are lost")
+type uninstallOptions struct {
+	acceptLostWork bool
+	undrain        bool // only finish-uninstall has this flag
 }
 
-// lostWork returns the argument that passes --accept-lost-work on to another program.
-func lostWork(c *command.Call) string {
-	return "--accept-lost-work=" + strconv.FormatBool(c.Bool("accept-lost-work"))
+func (opts *uninstallOptions) lostWorkFlag() command.Flag {
+	return command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost")
+}
+
+// lostWorkArg returns the argument that passes --accept-lost-work on to another program.
+func (opts *uninstallOptions) lostWorkArg() string {
+	return "--accept-lost-work=" + strconv.FormatBool(opts.acceptLostWork)
 }
 
 func uninstallCommand() *command.Command {
+	var opts uninstallOptions
 	return &command.Command{Name: "uninstall", Summary: "remove the agent, its service and its files from this machine",
 		Help: `The command refuses if the machine has workspaces or running sessions. With
 --accept-lost-work, it deletes the workspaces with everything in them, as fleet
@@ -58,25 +64,26 @@ A machine cannot delete its record at the plane. Run fleet delete afterwards.
 
 The command can run as an order. The agent then reports the end of the order first,
 and is removed after that.`,
-		Flags: append(command.JSONFlags(false), lostWorkFlag()), Run: inInstallation(uninstall)}
+		Flags: append(command.JSONFlags(false), opts.lostWorkFlag()), Run: inInstallation(opts.uninstall)}
 }
 
 func finishUninstallCommand() *command.Command {
+	var opts uninstallOptions
 	return &command.Command{Name: "finish-uninstall", Hidden: true, Summary: "finish an uninstall that an order started, once the plane has the order's result",
-		Flags: command.Flags{lostWorkFlag(), command.Bool(nil, "undrain", "accept new sessions again if the uninstall fails")},
-		Run:   inInstallation(finishUninstall)}
+		Flags: command.Flags{opts.lostWorkFlag(), command.Bool(&opts.undrain, "undrain", "accept new sessions again if the uninstall fails")},
+		Run:   inInstallation(opts.finishUninstall)}
 }
 
-func uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 	machine := credential.Open(credential.Dir(d.Data)).Machine()
 	action, words := "uninstall", "uninstalled"
 	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
 	if asOrder {
 		action, words = "check-uninstall", "the agent will be uninstalled when this order has ended"
 	}
-	doc, err := maintain(ctx, c, d, lostWork(c), action)
+	doc, err := maintain(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
-		err = uninstallLater(ctx, c, d)
+		err = opts.uninstallLater(ctx, d)
 	}
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
@@ -88,7 +95,7 @@ func uninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 }
 
 // uninstallLater drains the machine and starts `agentd finish-uninstall` as a separate process.
-func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *uninstallOptions) uninstallLater(ctx context.Context, d place.Dirs) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("cannot find this program: %w", err)
@@ -101,7 +108,7 @@ func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
 		}
 		drain.Clear()
 	}
-	cmd := exec.Command(self, "finish-uninstall", lostWork(c), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
+	cmd := exec.Command(self, "finish-uninstall", opts.lostWorkArg(), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}
 	if err = cmd.Start(); err != nil && ownDrain {
 		err = errors.Join(err, control(ctx, d.Runtime, wire.PathUndrain))
@@ -109,7 +116,7 @@ func uninstallLater(ctx context.Context, c *command.Call, d place.Dirs) error {
 	return err
 }
 
-func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
+func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 	wait, cancel := context.WithTimeout(ctx, reportWithin)
 	defer cancel()
 	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {
@@ -118,13 +125,13 @@ func finishUninstall(ctx context.Context, c *command.Call, d place.Dirs) error {
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
-	_, err := maintain(ctx, c, d, lostWork(c), "uninstall")
+	_, err := maintain(ctx, c, d, opts.lostWorkArg(), "uninstall")
 	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
 		return err
 	}
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, place.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
-	if c.Bool("undrain") {
+	if opts.undrain {
 		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}
 	return err

@@ -18,7 +18,13 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
+type pruneOptions struct {
+	before   string
+	exported string
+}
+
 func auditCommand() *command.Command {
+	var prune pruneOptions
 	return &command.Command{
 		Name: "audit", Summary: "export the audit log and remove old entries",
 		Sub: []*command.Command{
@@ -49,9 +55,9 @@ run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open
 and fleet of these versions cannot verify the log. The file of the store does not get
 smaller, but its free space is used again.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(nil, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"),
-					command.String(nil, "exported", "", "`FILE` to which the entries were exported")),
-				Run: pruneAudit,
+					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"),
+					command.String(&prune.exported, "exported", "", "`FILE` to which the entries were exported")),
+				Run: func(ctx context.Context, c *command.Call) error { return pruneAudit(ctx, c, prune) },
 			},
 		},
 	}
@@ -78,12 +84,12 @@ func showExport(c *command.Call, export func(io.Writer) error) error {
 	})
 }
 
-func pruneAudit(ctx context.Context, c *command.Call) error {
-	file := c.String("exported")
-	if file == "" || c.String("before") == "" {
+func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
+	file := opts.exported
+	if file == "" || opts.before == "" {
 		return fault.Usagef("--before and --exported are required").WithHint("export the log first: planed audit export --data DIR FILE")
 	}
-	seq, want, err := parseBefore(c.String("before"))
+	seq, want, err := parseBefore(opts.before)
 	if err != nil {
 		return err
 	}

@@ -58,7 +58,14 @@ type renewalDoc struct {
 	Verified     []string       `json:"verified"`
 }
 
+type renewOptions struct {
+	rootKey         string
+	intermediateKey string
+	rehearse        bool
+}
+
 func caCommand() *command.Command {
+	var renew renewOptions
 	return &command.Command{
 		Name: "ca", Summary: "manage the certificate authority of the plane",
 		Sub: []*command.Command{
@@ -73,11 +80,11 @@ func caCommand() *command.Command {
 					"the new intermediate on SIGHUP, without a restart. --rehearse creates a new intermediate\n" +
 					"and a new root in memory, verifies certificates that they issue, and writes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(nil, "root-key", "", "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
-					command.String(nil, "intermediate-key", "", "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"),
-					command.Bool(nil, "rehearse", "test the renewal and write nothing"),
+					command.String(&renew.rootKey, "root-key", "", "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
+					command.String(&renew.intermediateKey, "intermediate-key", "", "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"),
+					command.Bool(&renew.rehearse, "rehearse", "test the renewal and write nothing"),
 				),
-				Run: renewAuthority,
+				Run: func(ctx context.Context, c *command.Call) error { return renewAuthority(ctx, c, renew) },
 			},
 		},
 	}
@@ -118,8 +125,8 @@ func showAuthority(_ context.Context, c *command.Call) error {
 	return err
 }
 
-func renewAuthority(ctx context.Context, c *command.Call) error {
-	rehearse := c.Bool("rehearse")
+func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) error {
+	rehearse := opts.rehearse
 	dir, a, err := authorityOf(c)
 	var lost *datadir.KeyError
 	if errors.As(err, &lost) && !rehearse {
@@ -127,7 +134,7 @@ func renewAuthority(ctx context.Context, c *command.Call) error {
 	} else if err != nil {
 		return err
 	}
-	rootKey, err := datadir.RootKey(ctx, dir, c.String("root-key"))
+	rootKey, err := datadir.RootKey(ctx, dir, opts.rootKey)
 	if err != nil {
 		return err
 	}
@@ -138,7 +145,7 @@ func renewAuthority(ctx context.Context, c *command.Call) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot renew the intermediate while the root is being replaced by %s", ca.Pin(next)).
 			WithHint("finish replacing the root with fleet rotate ca --to %s, or cancel it with fleet rotate ca --abort", ca.Pin(next))
 	}
-	r, err := datadir.NewIntermediate(ctx, a.Root, rootKey, c.String("intermediate-key"), !rehearse, now)
+	r, err := datadir.NewIntermediate(ctx, a.Root, rootKey, opts.intermediateKey, !rehearse, now)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,14 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
+type initOptions struct {
+	url        string
+	owner      string
+	rootKeyOut string
+}
+
 func initCommand() *command.Command {
+	var opts initOptions
 	return &command.Command{
 		Name:    "init",
 		Summary: "create the data directory of a plane",
@@ -20,34 +27,34 @@ func initCommand() *command.Command {
 			"The root key is only needed to replace the intermediate certificate, so move it to a safe\n" +
 			"place off this host. If init was interrupted, run it again with the same options.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			command.String(nil, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
-			command.String(nil, "owner", "", "`NAME` of the first owner (default: your login name)"),
-			command.String(nil, "root-key-out", "", "write the root key to `FILE` (default: root.key in the data directory)"),
+			command.String(&opts.url, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
+			command.String(&opts.owner, "owner", "", "`NAME` of the first owner (default: your login name)"),
+			command.String(&opts.rootKeyOut, "root-key-out", "", "write the root key to `FILE` (default: root.key in the data directory)"),
 		),
-		Run: runInit,
+		Run: func(ctx context.Context, c *command.Call) error { return runInit(ctx, c, opts) },
 	}
 }
 
-func runInit(ctx context.Context, c *command.Call) error {
-	dir := c.String("data")
+func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
+	dir := givenDataDir(c)
 	switch {
 	case dir == "":
 		return fault.Usagef("--data DIR is missing").WithHint("planed init --data DIR --url https://HOST:PORT")
-	case c.String("url") == "":
+	case opts.url == "":
 		return fault.Usagef("--url URL is missing").WithHint("planed init --data %s --url https://HOST:PORT", command.Quote(dir))
 	}
-	url, err := wire.PlaneURL(c.String("url"))
+	url, err := wire.PlaneURL(opts.url)
 	if err != nil {
 		return fault.Usagef("--url: %s", err)
 	}
-	owner := c.String("owner")
+	owner := opts.owner
 	if owner == "" {
 		owner = loginName()
 	}
 	if err := wire.CheckName(owner); err != nil {
 		return fault.Usagef("--owner: %s", err)
 	}
-	made, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: url, Owner: owner, RootKey: c.String("root-key-out"), Now: time.Now()})
+	made, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: url, Owner: owner, RootKey: opts.rootKeyOut, Now: time.Now()})
 	if err != nil {
 		return err
 	}

@@ -75,7 +75,7 @@ func keepOwner(commands []*command.Command) {
 			continue
 		}
 		k.Run = func(ctx context.Context, c *command.Call) error {
-			after := datadir.KeepOwner(c.String("data"))
+			after := datadir.KeepOwner(givenDataDir(c))
 			err := run(ctx, c)
 			if own := after(); err == nil && own != nil {
 				err = fmt.Errorf("cannot change the owner of a new file: %w", own)
@@ -85,13 +85,22 @@ func keepOwner(commands []*command.Command) {
 	}
 }
 
-func dataFlag() command.Flag {
-	return command.String(nil, "data", "", "the plane's data directory `DIR`")
+// dataFlag declares --data, which most commands have. givenDataDir and dataDir read its value.
+func dataFlag() command.Flag { return bindDataFlag(new(string)) }
+
+func bindDataFlag(into *string) command.Flag {
+	return command.String(into, "data", "", "the plane's data directory `DIR`")
+}
+
+// givenDataDir returns the value of --data as it was typed. It returns "" if the command has no such flag.
+func givenDataDir(c *command.Call) (dir string) {
+	c.Bind(command.Flags{bindDataFlag(&dir)})
+	return dir
 }
 
 // dataDir returns the value of the required --data flag as an absolute path.
 func dataDir(c *command.Call) (string, error) {
-	dir := c.String("data")
+	dir := givenDataDir(c)
 	if dir == "" {
 		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init; for the service, that is %s", serviceDir)
 	}

@@ -240,9 +240,17 @@ func createFile(path, does string, write func(f *os.File) error) error {
 	return nil
 }
 
+type restoreOptions struct {
+	file                string
+	replayAudit         string
+	databaseLost        bool
+	acceptLostDeletions bool
+}
+
 func restoreCommand() *command.Command {
+	var opts restoreOptions
 	return &command.Command{
-		Name: "restore", Args: "FILE", Summary: "replace the store of the plane with a backup", Min: 1, Max: 1,
+		Name: "restore", Args: "FILE", Summary: "replace the store of the plane with a backup", Min: 1, Max: 1, Positional: []*string{&opts.file},
 		Help: `Stop the plane first. FILE is verified before anything changes, and FILE.sha256 too if it
 exists. All sessions and invitations become invalid, and machines that wait for approval
 must ask again.
@@ -258,16 +266,16 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			command.String(nil, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
-			command.Bool(nil, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
-			command.Bool(nil, "accept-lost-deletions", "restore without a copy of the audit log")),
+			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
+			command.Bool(&opts.databaseLost, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
+			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
 			if err != nil {
 				return err
 			}
-			o := restore.Options{Dir: dir, Backup: c.Arg(0), Audit: c.String("replay-audit"), Accept: c.Bool("accept-lost-deletions"),
-				DatabaseLost: c.Bool("database-lost"), Now: time.Now}
+			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
+				DatabaseLost: opts.databaseLost, Now: time.Now}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
@@ -337,25 +345,31 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	return flush()
 }
 
+type recoverOptions struct {
+	owner      string
+	lockOthers bool
+}
+
 func recoverCommand() *command.Command {
+	var opts recoverOptions
 	return &command.Command{
 		Name: "recover-owner", Summary: "invite an owner when all owners have lost their keys",
 		Help: "The invitation is written to owner.invite in the data directory, with mode 0600. It works\n" +
 			"once and expires after seven days. The audit log records it.\n\n" +
 			"The existing keys and the other owners stay. If any of them may be compromised, add --lock-others.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			command.String(nil, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
-			command.Bool(nil, "lock-others", "lock all other owners, and remove the old keys, sessions and tokens of the invited owner")),
+			command.String(&opts.owner, "owner", "", "`NAME` of the owner (default: the one given to planed init)"),
+			command.Bool(&opts.lockOthers, "lock-others", "lock all other owners, and remove the old keys, sessions and tokens of the invited owner")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			return maintain(c, func(_ string, p datadir.Plane, m admin.Maintenance) error {
-				owner := c.String("owner")
+				owner := opts.owner
 				if owner == "" {
 					owner = p.Owner
 				}
 				if err := wire.CheckName(owner); err != nil {
 					return fault.Usagef("--owner: %s", err)
 				}
-				alone := c.Bool("lock-others")
+				alone := opts.lockOthers
 				r, err := m.RecoverOwner(ctx, owner, alone)
 				if err == nil && alone && !r.Alone {
 					return fault.New(fault.Refused, wire.CodeConflict, "the running planed is too old for --lock-others, so nobody was locked").

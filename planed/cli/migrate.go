@@ -10,7 +10,14 @@ import (
 	"fleet.example/fleet/planed/migrate"
 )
 
+type migrateOptions struct {
+	from    string
+	to      string
+	dsnFile string
+}
+
 func migrateCommand() *command.Command {
+	var opts migrateOptions
 	return &command.Command{
 		Name: "migrate", Summary: "move the store of the plane to PostgreSQL, or back",
 		Help: `--from moves the store from the data directory to an empty database. --to moves it back, to
@@ -23,22 +30,21 @@ copy, and then continues with the new store. After an interruption, run the same
 The plane reads FILE at every start, so keep it, with mode 0600. If root runs this command, it
 acts as the owner of DIR.`,
 		Flags: append(command.JSONFlags(false),
-			command.String(nil, "from", "", "move from the data directory `DIR` to PostgreSQL"),
-			command.String(nil, "to", "", "move from PostgreSQL to the data directory `DIR`"),
-			command.String(nil, "postgres-dsn-file", "", "read the connection string of the database from `FILE`")),
-		Run: runMigrate,
+			command.String(&opts.from, "from", "", "move from the data directory `DIR` to PostgreSQL"),
+			command.String(&opts.to, "to", "", "move from PostgreSQL to the data directory `DIR`"),
+			command.String(&opts.dsnFile, "postgres-dsn-file", "", "read the connection string of the database from `FILE`")),
+		Run: func(ctx context.Context, c *command.Call) error { return runMigrate(ctx, c, opts) },
 	}
 }
 
-func runMigrate(ctx context.Context, c *command.Call) error {
-	from, to, dsnFile := c.String("from"), c.String("to"), c.String("postgres-dsn-file")
+func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error {
 	switch {
-	case (from == "") == (to == ""):
+	case (opts.from == "") == (opts.to == ""):
 		return fault.Usagef("use either --from DIR or --to DIR")
-	case dsnFile == "":
+	case opts.dsnFile == "":
 		return fault.Usagef("--postgres-dsn-file FILE is missing")
 	}
-	dir, err := filepath.Abs(from + to)
+	dir, err := filepath.Abs(opts.from + opts.to)
 	if err != nil {
 		return err
 	}
@@ -46,18 +52,18 @@ func runMigrate(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	move := migrate.ToPostgres
-	if to != "" {
+	if opts.to != "" {
 		move = migrate.ToFile
 	}
-	r, err := move(ctx, migrate.Options{Dir: dir, DSNFile: dsnFile, Pause: func(ctx context.Context) error {
+	r, err := move(ctx, migrate.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: func(ctx context.Context) error {
 		client, err := running(dir)
 		if client == nil {
 			return err
 		}
-		if to != "" {
+		if opts.to != "" {
 			return client.Pause(ctx, "")
 		}
-		abs, err := filepath.Abs(dsnFile)
+		abs, err := filepath.Abs(opts.dsnFile)
 		if err != nil {
 			return err
 		}
@@ -69,7 +75,7 @@ func runMigrate(ctx context.Context, c *command.Call) error {
 		} else {
 			printCounts(c.Stdout, r)
 		}
-		if to == "" {
+		if opts.to == "" {
 			c.Notef("The store is in PostgreSQL. If the plane is not running, start it with: planed serve --data %s", command.Quote(dir))
 		} else {
 			c.Notef("The store is in %s. Stop the other replicas, and remove --postgres-dsn-file from planed serve.", filepath.Join(dir, datadir.FileStore))

@@ -19,20 +19,25 @@ type newRootDoc struct {
 	RootKey string         `json:"root_key"` // path of the key file
 }
 
+type newRootOptions struct {
+	rootKeyOut string
+}
+
 func newRootCommand() *command.Command {
+	var opts newRootOptions
 	return &command.Command{
 		Name: "new-root", Summary: "create a new root certificate for fleet rotate ca",
 		Help: "The new root also certifies the current intermediate. After the next SIGHUP, the certificate\n" +
 			"of the plane can be verified with either root. fleet rotate ca --to PIN then distributes the\n" +
 			"new root to the machines and retires the old one. Move the new root key off this host.",
 		Flags: append(command.JSONFlags(false), dataFlag(),
-			command.String(nil, "root-key-out", "", "write the key of the new root to `FILE` (default: root.next.key in the data directory)")),
+			command.String(&opts.rootKeyOut, "root-key-out", "", "write the key of the new root to `FILE` (default: root.next.key in the data directory)")),
 		Run: func(_ context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
 			if err != nil {
 				return err
 			}
-			file := c.String("root-key-out")
+			file := opts.rootKeyOut
 			if file == "" {
 				file = filepath.Join(dir, "root.next.key")
 			}

@@ -25,7 +25,38 @@ import (
 	"fleet.example/fleet/planed/server"
 )
 
+type serveOptions struct {
+	listen                 []string
+	dsnFile                string
+	replicaName            string
+	metricsListen          string
+	mtlsListen             string
+	mtlsURL                string
+	certificateLife        time.Duration
+	checkInterval          time.Duration
+	checkRate              int
+	tlsCert                string
+	tlsKey                 string
+	gateTokenFile          string
+	gateTokenSecondaryFile string
+	keepConnections        int64
+	drainDelay             time.Duration
+	requireTouch           bool
+	auditSink              string
+	notify                 string
+	logLevel               string
+	logJSON                bool
+	testFloor              time.Duration
+
+	// These are true if the flag of that name is set.
+	checkIntervalSet   bool
+	checkRateSet       bool
+	mtlsURLSet         bool
+	certificateLifeSet bool
+}
+
 func serveCommand(version string) *command.Command {
+	var opts serveOptions
 	return &command.Command{
 		Name:    "serve",
 		Summary: "run the plane",
@@ -33,30 +64,30 @@ func serveCommand(version string) *command.Command {
 			"certificates and gate tokens again. If that fails, it keeps the previous ones.\n" +
 			"For systemd, use Type=notify. The watchdog is supported.",
 		Flags: command.Flags{dataFlag(),
-			command.Strings(nil, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
-			command.String(nil, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
-			command.String(nil, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
-			command.String(nil, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
-			command.String(nil, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
-			command.String(nil, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)"),
-			command.Duration(nil, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`"),
-			command.Duration(nil, "check-interval", 30*time.Second, "machines check every `D`"),
-			command.Int[int](nil, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag"),
-			command.String(nil, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
-			command.String(nil, "tls-key", "", "read the key for --tls-cert from `FILE`"),
-			command.String(nil, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
-			command.String(nil, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
-			command.Int[int64](nil, "keep-connections", 8192, "keep at most `N` connections open between requests"),
-			command.Duration(nil, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
-			command.Bool(nil, "require-touch", "require a touch of a security key to admit and approve machines"),
-			command.String(nil, "audit-sink", "", "copy the audit log to `FILE`, or to the system log if the value is syslog"),
-			command.String(nil, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
-			command.String(nil, "log-level", "info", "debug, info, warn or error"),
-			command.Bool(nil, "log-json", "write the log as JSON Lines"),
-			command.Duration(nil, "test-floor", 0, "for test labs only: lower the minimum time between checks from 10 s to `D`"),
+			command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
+			command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
+			command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
+			command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
+			command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
+			command.String(&opts.mtlsURL, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").WasSet(&opts.mtlsURLSet),
+			command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`").WasSet(&opts.certificateLifeSet),
+			command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check every `D`").WasSet(&opts.checkIntervalSet),
+			command.Int(&opts.checkRate, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").WasSet(&opts.checkRateSet),
+			command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
+			command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
+			command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
+			command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
+			command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
+			command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
+			command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
+			command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, or to the system log if the value is syslog"),
+			command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
+			command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
+			command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
+			command.Duration(&opts.testFloor, "test-floor", 0, "for test labs only: lower the minimum time between checks from 10 s to `D`"),
 		},
 		Run: func(ctx context.Context, c *command.Call) error {
-			o, err := serveOptions(c, version)
+			o, err := serverOptions(c, opts, version)
 			if err == nil {
 				err = runServe(ctx, o)
 			}
@@ -68,17 +99,18 @@ func serveCommand(version string) *command.Command {
 	}
 }
 
-func serveOptions(c *command.Call, version string) (*server.Options, error) {
+// serverOptions checks the options of planed serve, and converts them to those of the server.
+func serverOptions(c *command.Call, opts serveOptions, version string) (*server.Options, error) {
 	dir, err := dataDir(c)
 	if err != nil {
 		return nil, err
 	}
 	o := &server.Options{
-		Dir: dir, Listen: c.StringSlice("listen"), MetricsListen: c.String("metrics-listen"),
-		Policy:   machine.Policy{Interval: c.Span("check-interval"), TestFloor: c.Span("test-floor")},
-		CertFile: c.String("tls-cert"), KeyFile: c.String("tls-key"),
-		GateFile: c.String("gate-token-file"), GateSecondary: c.String("gate-token-secondary-file"),
-		KeepConnections: c.Int64("keep-connections"), RequireTouch: c.Bool("require-touch"), AuditSink: c.String("audit-sink"), Version: version,
+		Dir: dir, Listen: opts.listen, MetricsListen: opts.metricsListen,
+		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor},
+		CertFile: opts.tlsCert, KeyFile: opts.tlsKey,
+		GateFile: opts.gateTokenFile, GateSecondary: opts.gateTokenSecondaryFile,
+		KeepConnections: opts.keepConnections, RequireTouch: opts.requireTouch, AuditSink: opts.auditSink, Version: version,
 	}
 	if (o.CertFile == "") != (o.KeyFile == "") {
 		return nil, fault.Usagef("--tls-cert and --tls-key must be used together")
@@ -89,8 +121,8 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 	if o.Policy.Interval < o.Policy.MinGap() {
 		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)
 	}
-	if c.IsSet("check-rate") || !c.IsSet("check-interval") {
-		o.CheckRate = c.Int("check-rate")
+	if opts.checkRateSet || !opts.checkIntervalSet {
+		o.CheckRate = opts.checkRate
 	}
 	if o.CheckRate < 0 {
 		return nil, fault.Usagef("--check-rate must not be negative")
@@ -107,14 +139,16 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 			}
 		}
 	}
-	o.MTLSListen, o.CertificateLife = c.String("mtls-listen"), c.Span("certificate-life")
-	if o.MTLSListen == "" && (c.IsSet("mtls-url") || c.IsSet("certificate-life")) {
+	o.MTLSListen = opts.mtlsListen
+	o.CertificateLife = opts.certificateLife
+	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifeSet) {
 		return nil, fault.Usagef("--mtls-url and --certificate-life need --mtls-listen")
 	}
 	if err := certificateLife(o.CertificateLife, o.Policy.TestFloor); err != nil {
 		return nil, err
 	}
-	if o.DrainDelay = c.Span("drain-delay"); o.DrainDelay > time.Minute {
+	o.DrainDelay = opts.drainDelay
+	if o.DrainDelay > time.Minute {
 		return nil, fault.Usagef("--drain-delay must be at most 1m")
 	}
 	if o.KeepConnections < 0 {
@@ -125,26 +159,28 @@ func serveOptions(c *command.Call, version string) (*server.Options, error) {
 			return nil, err
 		}
 	}
-	if program := c.String("notify"); program != "" {
+	if program := opts.notify; program != "" {
 		if o.Notify, err = exec.LookPath(program); err != nil {
 			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("name one executable file, without arguments")
 		}
 	}
-	level := hclog.LevelFromString(c.String("log-level"))
+	level := hclog.LevelFromString(opts.logLevel)
 	if level == hclog.NoLevel {
-		return nil, fault.Usagef("--log-level must be debug, info, warn or error, not %q", c.String("log-level"))
+		return nil, fault.Usagef("--log-level must be debug, info, warn or error, not %q", opts.logLevel)
 	}
-	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.Lines(), JSONFormat: c.Bool("log-json"), DisableTime: underJournal(c)})
+	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.Lines(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
 	if o.Plane, err = datadir.Open(dir); err != nil {
 		return nil, err
 	}
-	if o.MTLSURL, err = mtlsURL(c.String("mtls-url"), o.Plane); err != nil {
+	if o.MTLSURL, err = mtlsURL(opts.mtlsURL, o.Plane); err != nil {
 		return nil, err
 	}
 	if len(o.Listen) == 0 {
 		o.Listen = []string{listenAddr(o.Plane.URL)}
 	}
-	if o.DSNFile, o.Replica = c.String("postgres-dsn-file"), c.String("replica-name"); o.Replica == "" {
+	o.DSNFile = opts.dsnFile
+	o.Replica = opts.replicaName
+	if o.Replica == "" {
 		host, _ := os.Hostname()
 		_, port, _ := net.SplitHostPort(o.Listen[0])
 		o.Replica = host + ":" + port
