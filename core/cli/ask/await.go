@@ -22,7 +22,7 @@ func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, wa
 		within, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	pauses := backoff.Pauses{First: FirstLook, Limit: SlowLook}
+	pauses := backoff.Pauses{First: FirstPause, Limit: LongestPause}
 	for !test(m) {
 		var next wire.Machine
 		err := pauses.Wait(within)
@@ -66,9 +66,9 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 	return f
 }
 
-// The polling interval starts at FirstLook and grows to SlowLook. Polling faster would not help, because a
+// The pause between two polls starts at FirstPause and grows to LongestPause. Polling faster would not help, because a
 // machine's state changes only when it checks in.
 const (
-	FirstLook = 200 * time.Millisecond
-	SlowLook  = 5 * time.Second
+	FirstPause   = 200 * time.Millisecond
+	LongestPause = 5 * time.Second
 )

@@ -54,14 +54,14 @@ func (opts *orderWaitOptions) run(ctx context.Context, c *command.Call) error {
 // AwaitOrder keeps retrying if the plane is unreachable. "orders" is the number of orders that fleet is
 // waiting for at once: the more there are, the less often each is polled.
 func AwaitOrder(ctx context.Context, client *planeclient.Client, o wire.OrderRecord, limit time.Duration, orders int) (wire.OrderRecord, error) {
-	slow := max(ask.SlowLook, time.Duration(orders)*20*time.Millisecond)
+	slow := max(ask.LongestPause, time.Duration(orders)*20*time.Millisecond)
 	within := ctx
 	if limit > 0 {
 		var cancel context.CancelFunc
 		within, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	for look := ask.FirstLook; !wire.OrderEnded(o.State); look = min(look*3/2, slow) {
+	for look := ask.FirstPause; !wire.OrderEnded(o.State); look = min(look*3/2, slow) {
 		select {
 		case <-within.Done():
 		case <-time.After(look):

@@ -24,7 +24,7 @@ func newFetcher(client *planeclient.Client, selection *fanout.Selection, machine
 	cache := &machineCache{
 		client:   client,
 		selector: selection.Selector(),
-		pauses:   backoff.Pauses{First: ask.FirstLook, Limit: ask.SlowLook},
+		pauses:   backoff.Pauses{First: ask.FirstPause, Limit: ask.LongestPause},
 	}
 	for _, m := range machines {
 		cache.ids = append(cache.ids, m.ID)
