@@ -1,5 +1,6 @@
-// Package interrupt helps fleet exit after it catches a signal. The package does no work until then, and
-// has no imports that slow down startup. It does not know what the commands do.
+// Package interrupt decides what a signal means for a command on a machine (see Rule), and helps fleet exit after it
+// catches one. The package does no work until then, and has no imports that slow down startup. It does not know what
+// the commands do.
 package interrupt
 
 import (

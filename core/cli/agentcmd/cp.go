@@ -2,11 +2,7 @@ package agentcmd
 
 import (
 	"context"
-	"errors"
-	"net"
-	"path"
-	"strings"
-	"sync"
+	"os"
 	"time"
 
 	"fleet.example/fleet/core/agentclient"
@@ -14,13 +10,28 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/tree"
 	"fleet.example/fleet/core/wire"
 )
 
+// A command is split into copies, each with one source and one destination. cptransfer.go runs one such copy.
+//
+// With several sources, the destination must be an existing directory, and the sources must have different
+// names so that they do not overwrite each other. fleet checks the arguments and the local files before the
+// first copy. After that, if a machine refuses one source, the remaining sources are still copied.
+
+type cpOptions struct {
+	recursive bool
+	workspace workspaceFlag
+}
+
+var cpSpec = fanout.Spec{Does: "copy to it", Linked: true, Trailing: true}
+
 func cpCommand(via reach.Reach) *command.Command {
-	return &command.Command{Name: "cp", Args: "SRC… DST", Summary: "copy files to, from and between machines",
+	var opts cpOptions
+	return &command.Command{
+		Name:    "cp",
+		Args:    "SRC… DST",
+		Summary: "copy files to, from and between machines",
 		Help: `SRC and DST are MACHINE:PATH or a local path. At least one must be on a machine. On a
 machine, a relative path starts in the account's home directory, and MACHINE: is that
 directory. Write ./ before a local path that has a colon before the first slash.
@@ -41,281 +52,216 @@ file appears whole or not at all.
 If the connection is lost, fleet connects again and continues. If you interrupt the copy of
 a large file, the same command continues it later.`,
 		Min: 2, Max: -1,
-		Flags: append(append(command.JSONFlags(true), workspacePathFlag(),
-			command.Bool(nil, "r", "copy directories with all their contents").Alias("recursive")), copySpec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, via) }}
+		Flags: command.JSONFlags(true).With(
+			opts.workspace.flag(),
+			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
+		).With(cpSpec.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, via, opts) },
+	}
 }
 
-// checkPlaces checks the arguments and the local files before fleet connects to a machine.
-func checkPlaces(src, dst *copyPlace, recursive bool) error {
-	for _, p := range []*copyPlace{src, dst} {
-		if p.Machine != "" {
-			if err := fanout.CheckWord(p.Machine); err != nil && !strings.HasPrefix(p.word, ":") {
-				return err
-			}
-		} else if p.path == "" {
-			return fault.Usagef("a path is empty")
-		}
-	}
-	switch {
-	case src.Machine == "":
-		s, err := tree.OpenSource(tree.Local{}, src.path, recursive)
-		if err != nil {
-			return localError(err)
-		}
-		s.Close()
-	case dst.Machine == "":
-		d, err := tree.OpenDestination(tree.Local{}, dst.path, src.base(), "")
-		if err != nil {
-			return localError(err)
-		}
-		d.Close()
-	}
-	return nil
-}
-
-// localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
-// for things that are missing at the plane or on a machine.
-func localError(err error) error {
-	final := refused(err)
-	if final == nil {
+func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions) error {
+	selection, err := cpSpec.ParseSelector(c)
+	if err != nil {
 		return err
 	}
-	if f := fault.Of(final); f.Exit == fault.NotFound {
-		f.Exit = fault.Failure
-		return f
+	sources, dst, err := copyArguments(c.Args, selection != nil, opts.recursive)
+	if err != nil {
+		return err
 	}
-	return final
-}
-
-// copyPlace is the source or the destination of a copy.
-type copyPlace struct {
-	word    string // the argument as the person typed it
-	Machine string // "" for a local path
-	path    string
-
-	copyAgent
-	at string // the path, resolved against the workspace if -w is set
-	id string // wire.TreeRequest.ID; differs between source and destination, which may be on the same machine
-	as string // wire.TreeInside or wire.TreeNamed; "" until the destination has been examined
-}
-
-// ParsePlace distinguishes MACHINE:PATH from a local path, as scp does.
-func ParsePlace(word string) *copyPlace {
-	colon, slash := strings.IndexByte(word, ':'), strings.IndexByte(word, '/')
-	if colon <= 0 || slash >= 0 && slash < colon {
-		return &copyPlace{word: word, path: word}
+	if err := opts.workspace.check(); err != nil {
+		return err
 	}
-	return &copyPlace{word: word, Machine: word[:colon], path: word[colon+1:]}
-}
-
-// base returns the last element of the path, or "." if only the directory's contents are to be copied. The
-// result depends only on the command line, so a machine cannot influence it.
-func (p *copyPlace) base() string {
-	trimmed := strings.TrimRight(p.path, "/")
-	switch b := path.Base(trimmed); {
-	case trimmed == "", strings.HasSuffix(trimmed, "/."), strings.HasSuffix(trimmed, "/.."), b == ".", b == "..", p.Machine != "" && trimmed == "~":
-		return "."
-	default:
-		return b
+	plan := &copyPlan{via: via, opts: opts, sources: sources, dst: dst}
+	if selection == nil {
+		return plan.toNamedDestination(ctx, c)
 	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	return selection.Each(ctx, c, machines, plan.toSelectedMachine, nil)
 }
 
-// maxProblems limits how many problems the JSON output lists.
-const maxProblems = 1000
+// copyPlan is a checked command line of fleet cp.
+type copyPlan struct {
+	via     reach.Reach
+	opts    cpOptions
+	sources []copyPlace
+	dst     copyPlace
+}
 
-// copyRun holds the state for copying one source.
-type copyRun struct {
+// toNamedDestination copies the sources to the one place that DST names.
+func (p *copyPlan) toNamedDestination(ctx context.Context, c *command.Call) error {
+	copier := &copier{copyPlan: p, call: c}
+	summary, err := copier.copyAll(ctx)
+	if summary != nil && c.WantsJSON() {
+		if err := c.Print(summary); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// toSelectedMachine copies the sources to one of the machines that a selector matches.
+func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	copier := &copier{copyPlan: p, call: one.Call, selected: one.Machine}
+	summary, err := copier.copyAll(ctx)
+	if summary == nil {
+		return exitOutcome(err)
+	}
+	return fanout.Outcome{Document: summary, Words: "copied " + diskSize(summary.Bytes)}, err
+}
+
+// copier copies all sources to one destination. It connects once to each machine.
+type copier struct {
+	*copyPlan
 	call     *command.Call
-	src, dst *copyPlace
-	show     *copyProgress
-
-	mu       sync.Mutex
-	failed   int64
-	problems []wire.CopyProblem
-	said     map[wire.CopyProblem]bool // problems already printed, so that a retry does not repeat them
-	reached  int64                     // the progress of this attempt: copied files plus copied bytes
-	furthest int64                     // the highest value of "reached" in any earlier attempt
+	selected fanout.Machine          // the machine for which selectedMachine stands
+	agents   map[string]*reach.Agent // by copyPlace.machine
 }
 
-// uselessTries is the minimum number of consecutive attempts without progress before fleet gives up. A timeout alone
-// could expire too early, because each attempt first spends time comparing the files already copied.
-const uselessTries = 5
+// copyAll copies all sources and returns a summary. The summary is nil if the whole copy failed.
+func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
+	began := time.Now()
+	cp.agents = map[string]*reach.Agent{}
+	defer cp.closeAgents()
 
-// attempts runs the copy, and retries whenever the connection is lost. It returns when the copy is complete or
-// refused, or has made no progress for too long.
-func (r *copyRun) attempts(ctx context.Context) (tree.Result, error) {
-	var since time.Time // when an attempt last made progress
-	useless := 0
-	for n := 0; ; n++ {
-		r.mu.Lock()
-		r.reached, r.failed, r.problems = 0, 0, r.problems[:0] // reset the counters for each attempt
-		r.mu.Unlock()
-		result, begun, err := r.attempt(ctx, n > 0)
-		switch {
-		case err == nil:
-			return result, nil
-		case ctx.Err() != nil:
-			return result, ctx.Err()
+	var sources []copyEnd
+	for _, place := range cp.sources {
+		src, err := cp.open(ctx, place)
+		if err != nil {
+			return nil, err
 		}
-		if final := refused(err); final != nil {
-			return result, final
+		sources = append(sources, src)
+	}
+	dst, err := cp.open(ctx, cp.dst)
+	if err != nil {
+		return nil, err
+	}
+	if len(sources) > 1 {
+		if err := checkDirectory(ctx, dst); err != nil {
+			return nil, err
 		}
-		if n == 0 && !begun {
-			return result, err
+		dst.placement = wire.TreeInside
+	}
+
+	summary := cp.emptySummary()
+	for _, src := range sources {
+		if err := cp.copyOne(ctx, src, dst, summary); err != nil {
+			return nil, err
 		}
-		r.mu.Lock()
-		fresh := r.reached > r.furthest || since.IsZero()
-		r.furthest = max(r.furthest, r.reached)
-		r.mu.Unlock()
-		useless++
-		if fresh {
-			since, useless = time.Now(), 0
-			r.note("connection lost, connecting again: " + err.Error())
-		}
-		if time.Since(since) > agentclient.DefaultPatience && useless >= uselessTries {
-			return result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
-				WithHint("run the same command again to resume the copy")
-		}
-		select {
-		case <-ctx.Done():
-			return result, ctx.Err()
-		case <-time.After(min(time.Duration(n+1)*200*time.Millisecond, 5*time.Second)):
-		}
+	}
+	summary.ElapsedS = time.Since(began).Seconds()
+	return cp.conclude(summary)
+}
+
+// open connects to the machine of a place, if it has one, and resolves its path against the workspace.
+func (cp *copier) open(ctx context.Context, place copyPlace) (copyEnd, error) {
+	if place.isLocal() {
+		return copyEnd{copyPlace: place, resolved: place.path}, nil
+	}
+	agent, err := cp.agentOf(ctx, place.machine)
+	if err != nil {
+		return copyEnd{}, err
+	}
+	resolved, err := cp.opts.workspace.resolve(ctx, agent, place.path)
+	return copyEnd{copyPlace: place, agent: agent, resolved: resolved}, err
+}
+
+// agentOf returns the agent of the machine that the word names, and opens it on first use.
+func (cp *copier) agentOf(ctx context.Context, word string) (agent *reach.Agent, err error) {
+	if known := cp.agents[word]; known != nil {
+		return known, nil
+	}
+	if word == selectedMachine {
+		agent, err = cp.via.AgentOf(ctx, fanout.Alone(cp.call, cp.selected))
+	} else {
+		agent, err = cp.via.Agent(ctx, cp.call, word)
+	}
+	if err != nil {
+		return nil, err
+	}
+	cp.agents[word] = agent
+	return agent, nil
+}
+
+func (cp *copier) closeAgents() {
+	for _, agent := range cp.agents {
+		agent.Close()
 	}
 }
 
-// refused returns the error to report if err is permanent, or nil if a retry might succeed.
-func refused(err error) error {
-	if e := new(wire.Refusal); errors.As(err, &e) {
-		return fault.Of(agentclient.Refusal(wire.ErrorDetail{Code: e.Code, Message: e.Msg})).WithHint("%s", e.Hint)
+// checkDirectory returns an error unless dst is a directory, as required for copying several sources.
+func checkDirectory(ctx context.Context, dst copyEnd) error {
+	notDirectory := fault.New(fault.Refused, wire.CodeNotADir, "cannot copy several sources: %q is not a directory", dst.word)
+	if dst.isLocal() {
+		info, err := os.Stat(dst.path)
+		if err != nil || !info.IsDir() {
+			return notDirectory
+		}
+		return nil
 	}
-	if errors.Is(err, tree.ErrMalformed) {
-		return fault.New(fault.Failure, wire.CodeBadRequest, "%w", err)
-	}
-	var f *fault.Error
-	if errors.As(err, &f) && f.Exit != fault.Unreachable {
+	info, err := dst.agent.Stat(ctx, dst.resolved, true)
+	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
+	}
+	if err != nil || info.Type != wire.FileDirectory {
+		return notDirectory
 	}
 	return nil
 }
 
-// copyDelegator is a Target that can delegate a copy attempt to fleet-host. Because fleet-host owns the SSH
-// connection, the data then bypasses this process.
-type copyDelegator interface {
-	DelegateCopy(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error)
+func (cp *copier) emptySummary() *wire.Copy {
+	summary := &wire.Copy{
+		Schema:      wire.SchemaCopy,
+		Source:      wire.Bytes(cp.sources[0].word),
+		Destination: wire.Bytes(cp.dst.word),
+		Problems:    []wire.CopyProblem{},
+	}
+	if len(cp.sources) > 1 {
+		for _, src := range cp.sources {
+			summary.Sources = append(summary.Sources, wire.Bytes(src.word))
+		}
+	}
+	return summary
 }
 
-// attempt tries the copy once. The result "begun" reports whether the machines were reached.
-func (r *copyRun) attempt(ctx context.Context, again bool) (_ tree.Result, begun bool, err error) {
-	recursive := r.call.Bool("r")
-	ask := func(p *copyPlace, op, base string) wire.TreeRequest {
-		return wire.TreeRequest{Op: op, ID: p.id, Path: wire.Bytes(p.at), Base: wire.Bytes(base),
-			As: p.as, From: r.src.id, Recursive: recursive, Again: again}
+// copyOne copies one source, and adds the result to the summary.
+func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
+	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
+	result, err := t.run(ctx)
+	if f := fault.Of(err); f != nil {
+		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage
+		if len(cp.sources) == 1 || !onlyThisSource {
+			return err
+		}
+		t.addProblem(wire.CopyProblem{Path: wire.Bytes(src.resolved), Code: f.Code, Message: f.Msg})
 	}
-	c := agentclient.Copy{Trouble: r.trouble, Progress: r.progress}
-	far := r.dst
+	summary.Files += result.Files
+	summary.Directories += result.Directories
+	summary.Symlinks += result.Links
+	summary.Bytes += result.Bytes
+	summary.KeptBytes += result.Kept
+	summary.Failed += t.failed
+	listed := min(len(t.problems), maxProblems-len(summary.Problems))
+	summary.Problems = append(summary.Problems, t.problems[:listed]...)
+	return nil
+}
+
+// conclude returns the results of copyAll for a finished summary.
+func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
+	copied := summary.Files + summary.Directories + summary.Symlinks
 	switch {
-	case r.src.Machine == "":
-		if c.Source, err = tree.OpenSource(tree.Local{}, r.src.path, recursive); err != nil {
-			return tree.Result{}, false, err
+	case summary.Failed == 1 && copied == 0: // there was only one file to copy, so report its error instead of a partial copy
+		problem := summary.Problems[0]
+		err := agentclient.Refusal(wire.ErrorDetail{Code: problem.Code, Message: problem.Message})
+		if cp.call.WantsJSON() {
+			return nil, err
 		}
-		defer c.Source.Close()
-		r.show.total(c.Source.Size())
-		c.Request = ask(r.dst, wire.TreeReceive, r.src.base())
-	case r.dst.Machine == "":
-		if c.Destination, err = tree.OpenDestination(tree.Local{}, r.dst.path, r.src.base(), r.dst.as); err != nil {
-			return tree.Result{}, false, err
-		}
-		defer c.Destination.Close()
-		r.dst.as = c.Destination.As()
-		far = r.src
-		c.Request = ask(r.src, wire.TreeSend, "")
-	default:
-		return r.relay(ctx, ask)
+		return nil, &command.Exit{Status: fault.Of(err).Exit} // transfer.addProblem has printed the message
+	case summary.Failed > 0:
+		return summary, fault.New(fault.Partial, "partial", "%d of %d files and directories were not copied", summary.Failed, summary.Failed+copied)
 	}
-	var o agentclient.CopyOutcome
-	var done bool
-	if by, ok := far.target.(copyDelegator); ok {
-		o, done, err = by.DelegateCopy(ctx, c)
-	}
-	if !done {
-		o, err = c.Run(ctx, far.client)
-	}
-	if o.As != "" {
-		far.as = o.As
-	}
-	return o.Result, o.Begun, err
-}
-
-// relay copies from one machine to another.
-func (r *copyRun) relay(ctx context.Context, ask func(p *copyPlace, op, base string) wire.TreeRequest) (_ tree.Result, begun bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	var from, to net.Conn
-	for sum := wire.TreeSumXXH64; to == nil; {
-		send, receive := ask(r.src, wire.TreeSend, ""), ask(r.dst, wire.TreeReceive, r.src.base())
-		var sends, receives agentclient.TreeAnswer
-		send.Sum = sum
-		if from, sends, err = r.src.client.Tree(ctx, send); err != nil {
-			return tree.Result{}, false, err
-		}
-		receive.Sum = sends.Sum
-		if to, receives, err = r.dst.client.Tree(ctx, receive); err != nil {
-			from.Close()
-			return tree.Result{}, false, err
-		}
-		r.dst.as = receives.As
-		if receives.Sum != sends.Sum { // the receiver does not support XXH64; try again with SHA-256
-			from.Close()
-			to.Close()
-			to, sum = nil, ""
-		}
-	}
-	result, err := tree.Relay(ctx, from, to, tree.RelayOptions{Trouble: r.trouble, Progress: r.progress, WantsLanes: func() {
-		wg.Go(func() {
-			agentclient.WidenCopy(ctx, []agentclient.CopyPlace{{Client: r.src.client, ID: r.src.id}, {Client: r.dst.client, ID: r.dst.id}}, func(lanes []net.Conn) error {
-				wg.Go(func() {
-					stop := context.AfterFunc(ctx, func() { lanes[0].Close(); lanes[1].Close() })
-					defer stop()
-					defer lanes[1].Close()
-					defer lanes[0].Close()
-					socket.Splice(lanes[0], lanes[1])
-				})
-				return nil
-			})
-		})
-	}})
-	return result, true, err
-}
-
-// trouble records and reports that a file could not be copied.
-func (r *copyRun) trouble(p wire.CopyProblem) {
-	r.mu.Lock()
-	r.failed++
-	if len(r.problems) < maxProblems {
-		r.problems = append(r.problems, p)
-	}
-	first := !r.said[p] && len(r.said) < maxProblems
-	if first {
-		r.said[p] = true
-	}
-	r.mu.Unlock()
-	if first && !r.call.WantsJSON() {
-		r.note(p.Message)
-	}
-}
-
-func (r *copyRun) note(text string) {
-	r.show.done()
-	r.call.Notef("fleet cp: %s", text)
-}
-
-func (r *copyRun) progress(files, bytes int64) {
-	r.mu.Lock()
-	r.reached = files + bytes
-	r.mu.Unlock()
-	r.show.at(files, bytes)
+	return summary, nil
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -20,10 +20,24 @@ import (
 	"fleet.example/fleet/core/wire/frame"
 )
 
+type execOptions struct {
+	terminal  bool
+	input     bool
+	detach    bool
+	sshAgent  sshAgentFlag
+	place     reach.Place
+	variables reach.Variables
+	rejoin    string
+}
+
+var execSpec = fanout.Spec{Does: "run the command", Linked: true, FailureExit: fault.ExecFailure}
+
 func execCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Does: "run the command", Linked: true, FailureExit: fault.ExecFailure}
-	return &command.Command{Name: "exec", Mux: command.Mux{Begins: command.BeginsItself, Only: execInMux},
-		Args: "MACHINE|SELECTOR -- CMD…", Summary: "run a command on a machine",
+	var opts execOptions
+	return &command.Command{
+		Name:    "exec",
+		Args:    "MACHINE|SELECTOR -- CMD…",
+		Summary: "run a command on a machine",
 		Help: `fleet starts CMD without a shell and passes its arguments unchanged. For pipes and other shell
 syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null.
 
@@ -41,137 +55,243 @@ first reads all input, up to 64 MiB, and then gives it to every machine.
 
 With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
 it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
-		Max: 1, Rest: command.RestRequired, Instead: fanout.Selectors(), FailureExit: fault.ExecFailure,
-		Flags: append(append(command.JSONFlags(true),
-			command.Bool(nil, "t", "run the command in a terminal; implies -i"),
-			command.Bool(nil, "i", "pass standard input to the command"),
-			forwardAgentFlag(), reach.WorkspaceFlag(), reach.DirFlag(),
-			command.Strings(nil, "env", "set the environment variable `K=V`; may be given more than once").KeepSpace(),
-			command.Strings(nil, "env-file", reach.EnvFileUsage).KeepSpace(),
-			command.Bool(nil, "detach", "print the session ID and do not wait"),
-			command.String(nil, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
-		), spec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error {
-			spec := spec
-			spec.Streams = !c.Bool("detach")
-			sel, err := spec.Parse(c)
-			if err != nil {
-				return err
-			}
-			if err := checkExec(c, sel.Many()); err != nil {
-				return err
-			}
-			req, err := reach.ExecRequest(c)
-			if err != nil {
-				return err
-			}
-			machines, err := sel.Machines(ctx, c, via.Find)
-			if err != nil {
-				return err
-			}
-			if sel.Many() && !req.Stdin && !c.WantsJSON() && hasUnreadFile(c) {
-				c.Notef("fleet: the machines do not get your standard input; add -i to send it")
-			}
-			var input []byte
-			if sel.Many() && req.Stdin && len(machines) > 0 && !c.Bool("dry-run") {
-				if input, err = sharedInput(c); err != nil {
-					return err
-				}
-			}
-			return sel.Each(ctx, c, machines, reach.PerAgent(via, func(ctx context.Context, o *fanout.One, t reach.Target, a *agentclient.Client) (fanout.Outcome, error) {
-				if sel.Many() {
-					o.Stdin = bytes.NewReader(input)
-				}
-				return execOn(showPrepare(ctx, c, o), via.Behalf, o, t, a, *req)
-			}), nil)
-		}}
+		Max:         1,
+		Rest:        command.RestRequired,
+		Instead:     fanout.Selectors(),
+		FailureExit: fault.ExecFailure,
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			command.Flags{
+				command.Bool(&opts.terminal, "t", "run the command in a terminal; implies -i"),
+				command.Bool(&opts.input, "i", "pass standard input to the command"),
+				opts.sshAgent.flag(),
+			},
+			opts.place.Flags(),
+			opts.variables.Flags(),
+			command.Flags{
+				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
+				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
+			},
+			execSpec.Flags(),
+		),
+		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
+		Run: func(ctx context.Context, c *command.Call) error { return runExec(ctx, c, via, opts) },
+	}
 }
 
-// checkExec rejects conflicting flags.
-func checkExec(c *command.Call, many bool) error {
+// fitsMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file
+// descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
+func (opts *execOptions) fitsMux(c *command.Call) bool {
+	for _, name := range opts.variables.Files {
+		if name != "" && !reach.SameEverywhere(c.File(name)) {
+			return false
+		}
+	}
+	return len(c.Args) > 0 && !opts.terminal && !c.JSONLines
+}
+
+// check rejects conflicting flags. "many" says that the command line selects a list of machines.
+func (opts *execOptions) check(c *command.Call, many bool) error {
 	switch {
-	case c.Bool("t") && c.Bool("detach"):
+	case opts.terminal && opts.detach:
 		return fault.Usagef("-t and --detach exclude each other")
-	case c.Bool("i") && c.Bool("detach"):
+	case opts.input && opts.detach:
 		return fault.Usagef("-i and --detach exclude each other")
-	case c.Bool("forward-agent") && c.Bool("detach"):
+	case opts.sshAgent.forward && opts.detach:
 		return fault.Usagef("-A and --detach exclude each other")
-	case many && c.Bool("t"):
+	case many && opts.terminal:
 		return fault.Usagef("-t works with a single machine only")
-	case c.Bool("t") && c.JSONLines:
+	case opts.terminal && c.JSONLines:
 		return fault.Usagef("-t and --jsonl exclude each other")
-	case many && c.JSON && !c.Bool("detach"):
+	case many && c.JSON && !opts.detach:
 		return fault.Usagef("--json cannot show the output of several machines").WithHint("use --jsonl to print the output while the commands run")
 	}
-	return reach.CheckPlace(c)
+	return opts.place.Check()
 }
 
-func execOn(ctx context.Context, behalf reach.Behalf, o *fanout.One, t reach.Target, a *agentclient.Client, req wire.SessionRequest) (fanout.Outcome, error) {
-	before, err := rejoins(o.String(quick.RejoinFlag))
+func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
+	spec := execSpec
+	spec.Streams = !opts.detach
+	selection, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(c, selection.Many()); err != nil {
+		return err
+	}
+	request, err := execRequest(c, opts)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+
+	run := &execRun{call: c, via: via, opts: opts, request: request, many: selection.Many()}
+	if run.many && !request.Stdin && !c.WantsJSON() && hasUnreadFile(c) {
+		c.Notef("fleet: the machines do not get your standard input; add -i to send it")
+	}
+	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
+		if run.input, err = sharedInput(c); err != nil {
+			return err
+		}
+	}
+	return selection.Each(ctx, c, machines, run.onMachine, nil)
+}
+
+// execRequest returns the part of the request that is the same for all machines.
+func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error) {
+	request := wire.SessionRequest{
+		Argv:      c.Rest,
+		Workspace: opts.place.Workspace,
+		Dir:       opts.place.Dir,
+		Stdin:     opts.input || opts.terminal,
+	}
+	if opts.terminal {
+		request.PTY = &wire.PTY{Term: c.Getenv("TERM")}
+	}
+	var err error
+	request.Env, err = opts.variables.Read(c, request.Stdin)
+	return request, err
+}
+
+// execRun holds what all machines of one fleet exec share.
+type execRun struct {
+	call    *command.Call
+	via     reach.Reach
+	opts    execOptions
+	request wire.SessionRequest
+	many    bool
+	input   []byte // the standard input for each machine, if many is true
+}
+
+// onMachine runs the command on one machine.
+func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	agent, err := r.via.AgentOf(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if req.ID = before.session; req.ID == "" {
-		req.ID = wire.NewSessionID()
+	defer agent.Close()
+	if r.many {
+		one.Stdin = bytes.NewReader(r.input)
 	}
-	req.Env = sessionEnv(t, req.Env)
-	if o.Bool("detach") {
-		return detached(ctx, behalf, a, req)
+	resume, err := parseRejoin(r.opts.rejoin)
+	if err != nil {
+		return fanout.Outcome{}, err
 	}
-	return remoteExit(attach.Run(ctx, o, t, attach.Streams{Session: &req.ID, Input: req.Stdin, Pty: req.PTY != nil, Signals: true}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-		if req.PTY != nil {
-			req.PTY.Rows, req.PTY.Cols = at.Size.Rows, at.Size.Cols
-		}
-		at.From, at.Input, at.Unsent = before.output, before.input, before.unsent
-		if before.signal != 0 {
-			// This signal arrived before fleet-host died, and may not have reached the command. Raise it again, so
-			// that this process's handler forwards it.
-			syscall.Kill(os.Getpid(), before.signal)
-		}
-		within := ctx
-		if behalf != nil {
-			var err error
-			if within, err = reach.Begin(ctx, behalf, a, &req); err != nil {
-				return nil, err
-			}
-			at.Stderr, at.Settle = behalf.Stderr(), behalf.Flush
-			say := at.Lost
-			at.Lost = func(from, to int64) {
-				behalf.Gap(to - from)
-				say(from, to)
-			}
-		}
-		stop, err := forwardAgent(within, o.Call, t, a, req.ID, req.Env)
-		if err != nil {
-			return nil, err
-		}
-		defer stop()
-		id, exit, err := a.Run(within, req, at)
-		if cause := context.Cause(within); err != nil && errors.Is(cause, agentclient.ErrOutput) {
-			err = cause
-		}
-		if attach.OutputClosed(err) {
-			return endUnread(ctx, a, id)
-		}
-		return exit, err
-	}))
+	ctx = showPrepare(ctx, r.call, one, r.request.Workspace)
+	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
+	session.behalf = r.via.Behalf
+	if resume.session != "" {
+		session.request.ID = resume.session
+		session.resume = resume
+	}
+	if r.opts.detach {
+		return session.startDetached(ctx)
+	}
+	return exitOutcome(session.run(ctx))
 }
 
-// detached starts a session without attaching to it, and prints the session ID.
-func detached(ctx context.Context, behalf reach.Behalf, a *agentclient.Client, req wire.SessionRequest) (fanout.Outcome, error) {
-	if behalf != nil {
-		if _, err := reach.Begin(ctx, behalf, a, &req); err != nil {
+// exitOutcome converts the result of a command that has printed its output, including its exit code, to a
+// fanout.Outcome.
+func exitOutcome(err error) (fanout.Outcome, error) {
+	var exit *command.Exit
+	if errors.As(err, &exit) {
+		return fanout.Outcome{Exit: exit.Status, Printed: true}, nil
+	}
+	return fanout.Outcome{Printed: true}, err
+}
+
+// remoteCommand is one command on one machine, for fleet exec and fleet rsh. The agent runs it as a session.
+type remoteCommand struct {
+	agent    *reach.Agent
+	request  wire.SessionRequest
+	sshAgent sshAgentFlag
+	// behalf is set if the mux runs the command for the process that the person started.
+	behalf reach.Behalf
+	// resume is set if this process continues a command that the mux has started.
+	resume resumePoint
+}
+
+func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent sshAgentFlag) *remoteCommand {
+	request.ID = wire.NewSessionID()
+	request.Env = sessionEnv(agent, request.Env)
+	return &remoteCommand{agent: agent, request: request, sshAgent: sshAgent}
+}
+
+// startDetached starts the session without attaching to it. The outcome is the session ID.
+func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, error) {
+	if r.behalf != nil {
+		if _, err := reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
 			return fanout.Outcome{}, err
 		}
 	}
-	s, err := a.Create(ctx, req)
+	session, err := r.agent.Create(ctx, r.request)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	return fanout.Outcome{Document: s, Words: s.ID, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Println(s.ID)
+	printID := func(c *command.Call) error {
+		_, err := c.Stdout.Println(session.ID)
 		return err
-	}}, nil
+	}
+	return fanout.Outcome{Document: session, Words: session.ID, Show: printID}, nil
+}
+
+// run connects the person's streams and signals to the session, and waits for its end. An exit code other than 0 is
+// returned as a *command.Exit.
+func (r *remoteCommand) run(ctx context.Context) error {
+	streams := attach.Streams{
+		Session:  &r.request.ID,
+		Input:    r.request.Stdin,
+		Pty:      r.request.PTY != nil,
+		Signals:  true,
+		SSHAgent: r.sshAgent.forward,
+	}
+	return attach.Run(ctx, r.agent, streams, r.transfer)
+}
+
+// transfer starts the session, and carries its input and output until it ends.
+func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+	if pty := r.request.PTY; pty != nil {
+		pty.Rows = local.Size.Rows
+		pty.Cols = local.Size.Cols
+	}
+	r.resume.apply(&local)
+	sessionCtx := ctx
+	if r.behalf != nil {
+		var err error
+		if sessionCtx, err = reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
+			return nil, err
+		}
+		reportToClient(r.behalf, &local)
+	}
+	stopSSHAgent, err := r.sshAgent.lend(sessionCtx, r.agent, r.request.ID, r.request.Env)
+	if err != nil {
+		return nil, err
+	}
+	defer stopSSHAgent()
+
+	id, exit, err := r.agent.Run(sessionCtx, r.request, local)
+	if cause := context.Cause(sessionCtx); err != nil && errors.Is(cause, agentclient.ErrOutput) {
+		err = cause
+	}
+	if attach.OutputClosed(err) {
+		return endUnread(ctx, r.agent.Client, id)
+	}
+	return exit, err
+}
+
+// reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The
+// client needs that offset to continue the command if the mux ends.
+func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
+	local.Stderr = client.Stderr()
+	local.Settle = client.Flush
+	noteLoss := local.Lost
+	local.Lost = func(from, to int64) {
+		client.Gap(to - from)
+		noteLoss(from, to)
+	}
 }
 
 // unreadPatience is the timeout for terminating a command after fleet's output pipe has been closed.
@@ -192,90 +312,4 @@ func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.Ex
 	var exit frame.ExitStatus
 	exit.Code = 128 + int(syscall.SIGPIPE)
 	return &exit, nil
-}
-
-func shellCommand(via reach.Reach) *command.Command {
-	return &command.Command{Name: "shell", Args: "MACHINE", Summary: "open a login shell on a machine",
-		Help: "To disconnect, press Enter and then type ~. (a tilde and a period). The shell keeps running, and you can return to it with fleet attach. Without a terminal, the shell reads commands from standard input. The exit code is that of the shell.",
-		Min:  1, Max: 1, FailureExit: fault.ExecFailure,
-		Flags: command.Flags{forwardAgentFlag(), reach.WorkspaceFlag(), reach.DirFlag()},
-		Run: func(ctx context.Context, c *command.Call) error {
-			terminal := command.IsTerminal(c.Stdin)
-			if err := reach.CheckPlace(c); err != nil {
-				return err
-			}
-			return reach.WithAgent(ctx, c, via, func(o *fanout.One, t reach.Target, a *agentclient.Client) error {
-				req := wire.SessionRequest{ID: wire.NewSessionID(), Shell: true, Env: sessionEnv(t, nil), Workspace: c.String("w"), Dir: c.String("dir")}
-				return attach.Run(ctx, o, t, attach.Streams{Session: &req.ID, Input: true, Pty: terminal, Signals: true}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-					if terminal {
-						req.PTY = &wire.PTY{Term: c.Getenv("TERM"), Rows: at.Size.Rows, Cols: at.Size.Cols}
-					}
-					stop, err := forwardAgent(ctx, c, t, a, req.ID, req.Env)
-					if err != nil {
-						return nil, err
-					}
-					defer stop()
-					_, exit, err := a.Run(showPrepare(ctx, c, o), req, at)
-					return exit, err
-				})
-			})
-		}}
-}
-
-func attachCommand(via reach.Reach) *command.Command {
-	return &command.Command{Name: "attach", Args: "MACHINE SESSION", Summary: "connect to a session and show its output",
-		Help: `fleet shows all output that the machine keeps, or the output after the offset --from. The
-machine keeps the last 64 MiB of a running session. It keeps the latest ended sessions for a
-week. While somebody follows a command, as fleet exec does, the command waits at that limit
-until its output is read, so that no output is lost.
-
-On a terminal, or with -i, fleet passes input to the session, and Enter followed by ~. disconnects. An
-interrupt also disconnects and does not end the session. Use fleet kill to end it.`,
-		Min: 2, Max: 2, FailureExit: fault.ExecFailure,
-		Flags: command.Flags{
-			command.Int[int64](nil, "from", 0, "start at output offset `N`; -1 shows only new output"),
-			command.Bool(nil, "i", "pass standard input to the session"),
-			forwardAgentFlag(),
-		},
-		Run: func(ctx context.Context, c *command.Call) error {
-			if err := checkSession(c.Arg(1)); err != nil {
-				return err
-			}
-			if c.Int64("from") < -1 {
-				return fault.Usagef("--from %d is invalid: give an offset of 0 or more, or -1 for new output only", c.Int64("from"))
-			}
-			return reach.WithAgent(ctx, c, via, func(o *fanout.One, t reach.Target, a *agentclient.Client) error {
-				id := c.Arg(1)
-				s, err := a.Session(ctx, id)
-				if err != nil {
-					return err
-				}
-				running := s.State == wire.SessionRunning
-				input := running && (c.Bool("i") || command.IsTerminal(c.Stdin))
-				return attach.Run(ctx, o, t, attach.Streams{Session: &id, Input: input, Pty: running && s.PTY, HadPTY: s.PTY}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-					env := map[string]string{}
-					stop, err := forwardAgent(ctx, c, t, a, id, env)
-					if err != nil {
-						return nil, err
-					}
-					if c.Bool("forward-agent") && input {
-						c.Notef("if the session started without -A, run this command in the session: export SSH_AUTH_SOCK=%s", command.Quote(env["SSH_AUTH_SOCK"]))
-					}
-					defer stop()
-					exit, _, err := a.Attach(ctx, id, c.Int64("from"), at)
-					return exit, err
-				})
-			})
-		}}
-}
-
-// execInMux reports whether the mux may run the call. --jsonl buffers partial lines, which would be lost if the mux
-// exited.
-func execInMux(c *command.Call) bool {
-	for _, name := range c.StringSlice("env-file") {
-		if name != "" && !reach.SameEverywhere(c.File(name)) {
-			return false
-		}
-	}
-	return len(c.Args) > 0 && !c.Bool("t") && !c.JSONLines
 }

@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,15 +15,23 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/socket"
 	"fleet.example/fleet/core/wire"
 )
 
+type forwardOptions struct {
+	machine    string
+	reverse    bool
+	session    string
+	sessionSet bool
+}
+
 func forwardCommand(via reach.Reach) *command.Command {
-	return &command.Command{Name: "forward", Args: "MACHINE [[BIND:]PORT:]TARGET…",
+	var opts forwardOptions
+	return &command.Command{
+		Name:    "forward",
+		Args:    "MACHINE [[BIND:]PORT:]TARGET…",
 		Summary: "forward a local port to a machine, or a machine's port to this computer",
 		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
 machine, or agent. PORT is the local port. 0 means any free port, which fleet prints. Without
@@ -51,127 +58,81 @@ PORT:agent serves the agent's API to programs that cannot use its UNIX socket. C
 of at least 32 characters and write it to the standard input of this command. Each request
 must then have the header "Authorization: Bearer TOKEN". All other requests, and all requests
 of browsers, are refused.`,
-		Min: 2, Max: -1, Flags: append(command.JSONFlags(false),
-			command.Bool(nil, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
-			command.String(nil, "session", "", "stop forwarding when `SESSION` on the machine ends")),
-		Run: func(ctx context.Context, c *command.Call) error {
-			var specs []forwardSpec
-			var reverse []reverseSpec
-			for _, word := range c.Args[1:] {
-				if c.Bool("reverse") {
-					s, err := parseReverse(word)
-					if err != nil {
-						return err
-					}
-					reverse = append(reverse, s)
-					continue
-				}
-				s, err := parseForward(word)
-				if err != nil {
-					return err
-				}
-				specs = append(specs, s)
-			}
-			if err := fanout.CheckWord(c.Arg(0)); err != nil {
-				return err
-			}
-			if s := c.String("session"); c.IsSet("session") {
-				if err := checkSession(s); err != nil {
-					return err
-				}
-			}
-			toAgent := slices.ContainsFunc(specs, func(s forwardSpec) bool { return s.target == agentTarget })
-			var caller secret.Digest
-			if toAgent {
-				var err error
-				if caller, err = callerToken(c); err != nil {
-					return err
-				}
-			}
-			return reach.WithAgent(ctx, c, via, func(o *fanout.One, t reach.Target, a *agentclient.Client) error {
-				var port *agentPort
-				if toAgent {
-					port = newAgentPort(t, caller)
-				}
-				return forwardAll(ctx, o, a, specs, reverse, port)
-			})
-		}}
+		Min: 2, Max: -1,
+		Positional: []*string{&opts.machine},
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
+			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").WasSet(&opts.sessionSet),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runForward(ctx, c, via, opts) },
+	}
 }
 
-// forwardSpec is one argument of the form [[BIND:]PORT:]TARGET.
-type forwardSpec struct {
-	bind   string // a loopback address
-	port   uint16 // the local port, or 0 for any free port
-	target string // a port or socket on the machine, or agentTarget
+func (opts *forwardOptions) check() error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	if opts.sessionSet {
+		return checkSession(opts.session)
+	}
+	return nil
 }
 
-func parseForward(word string) (forwardSpec, error) {
-	bad := func(why string) (forwardSpec, error) {
-		return forwardSpec{}, fault.Usagef("cannot forward %q: %s", printable.Line(word), why).
-			WithHint("examples: 8080, 0:8080, 5432:/run/db.sock, 0:agent")
+func runForward(ctx context.Context, c *command.Call, via reach.Reach, opts forwardOptions) error {
+	plan, err := parseForwards(c.Args[1:], opts.reverse)
+	if err != nil {
+		return err
 	}
-	s := forwardSpec{bind: "127.0.0.1"}
-	rest := word
-	number := func(t string) (uint16, bool) {
-		n, err := strconv.ParseUint(t, 10, 16)
-		return uint16(n), err == nil && t[0] != '+'
+	if err := opts.check(); err != nil {
+		return err
 	}
-	isTarget := func(t string) bool {
-		n, ok := number(t)
-		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || ok && n != 0
-	}
-	if isTarget(rest) {
-		n, ok := number(rest)
-		if !ok && rest != agentTarget {
-			return bad("a socket path must be preceded by a local PORT, as in 0:" + rest)
+	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
+		if plan.caller, err = callerToken(c); err != nil {
+			return err
 		}
-		s.port, s.target = n, rest
-		return s, nil
 	}
-	first, after, ok := strings.Cut(rest, ":")
-	if strings.HasPrefix(rest, "[") {
-		first, after, ok = strings.Cut(rest[1:], "]:")
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
 	}
-	if !ok {
-		return bad(notTarget(rest))
-	}
-	if n, isPort := number(first); isPort && !strings.HasPrefix(rest, "[") {
-		s.port, rest = n, after
-	} else {
-		s.bind = first
-		if s.bind == "localhost" {
-			s.bind = "127.0.0.1"
+	defer agent.Close()
+	if opts.session != "" {
+		session, err := agent.Session(ctx, opts.session)
+		if err != nil {
+			return err
 		}
-		if _, err := place.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
-			return bad("BIND must be a loopback address")
+		if sessionEnded(*session) {
+			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", opts.session)
 		}
-		port, target, ok := strings.Cut(after, ":")
-		n, isPort := number(port)
-		if !ok || !isPort {
-			return bad("BIND must be followed by a PORT from 0 to 65535")
-		}
-		s.port, rest = n, target
 	}
-	if !isTarget(rest) {
-		return bad(notTarget(rest))
-	}
-	s.target = rest
-	return s, nil
+	return forwardAll(ctx, agent, plan, opts.session)
 }
 
-// notTarget returns the reason why a word is not a valid TARGET.
-func notTarget(t string) string {
-	host, port, ok := strings.Cut(t, ":")
-	_, err := strconv.ParseUint(port, 10, 64)
-	switch _, notNumber := strconv.ParseUint(t, 10, 64); {
-	case t == "":
-		return "TARGET is missing"
-	case notNumber == nil:
-		return "TARGET must be a port from 1 to 65535, not " + t
-	case ok && host != "" && err == nil:
-		return fmt.Sprintf("TARGET is always on the machine itself, so omit the host %q", host)
+// forwardPlan lists the forwards of one command.
+type forwardPlan struct {
+	local   []forwardSpec
+	reverse []reverseSpec
+	caller  secret.Digest // the token for the forwards to agentTarget, if there are any
+}
+
+func parseForwards(words []string, reverse bool) (forwardPlan, error) {
+	var plan forwardPlan
+	for _, word := range words {
+		if reverse {
+			spec, err := parseReverse(word)
+			if err != nil {
+				return plan, err
+			}
+			plan.reverse = append(plan.reverse, spec)
+			continue
+		}
+		spec, err := parseForward(word)
+		if err != nil {
+			return plan, err
+		}
+		plan.local = append(plan.local, spec)
 	}
-	return fmt.Sprintf("TARGET %q is invalid: it must be a port, the path of a UNIX socket, or the word agent", t)
+	return plan, nil
 }
 
 const (
@@ -183,53 +144,34 @@ const (
 	forwardIn = 30 * time.Second
 )
 
-// forwardAll opens a listener for each forward in "specs" and "reverse". It forwards connections until the
-// context is canceled or the session named by --session ends.
-func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs []forwardSpec, reverse []reverseSpec, port *agentPort) error {
-	c := o.Call
+// forwardAll opens a listener for each forward. It forwards connections until the context is canceled or the session
+// ends. The session can be "".
+func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
+	one := agent.One
+	f := &forwarding{call: one.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	defer f.wg.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	session := c.String("session")
-	if session != "" {
-		s, err := a.Session(ctx, session)
-		if err != nil {
-			return err
-		}
-		if over(s) {
-			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", session)
-		}
+
+	listeners, err := listenAll(plan.local)
+	if err != nil {
+		return err
 	}
-	f := &forwarding{call: c, name: o.Machine.Label(), client: a, slots: make(chan struct{}, maxForwarded)}
-	listeners := make([]net.Listener, 0, len(specs))
-	defer func() {
-		cancel(nil)
-		f.wg.Wait()
-	}()
-	for _, s := range specs {
-		l, err := net.Listen("tcp", net.JoinHostPort(s.bind, strconv.Itoa(int(s.port))))
-		if err != nil {
-			for _, l := range listeners {
-				l.Close()
-			}
-			return fmt.Errorf("cannot listen: %w", err)
+	port := newAgentPort(agent.Target, plan.caller)
+	for i, listener := range listeners {
+		target := plan.local[i].target
+		context.AfterFunc(ctx, func() { listener.Close() })
+		if target == agentTarget {
+			f.wg.Go(func() { port.serve(ctx, listener) })
+		} else {
+			f.wg.Go(func() { f.accept(ctx, listener, target) })
 		}
-		listeners = append(listeners, l)
-	}
-	for i, l := range listeners {
-		context.AfterFunc(ctx, func() { l.Close() })
-		f.wg.Go(func() {
-			if specs[i].target == agentTarget {
-				port.serve(ctx, l)
-				return
-			}
-			f.accept(ctx, l, specs[i].target)
-		})
-		if err := f.say(l, specs[i].target, o.Machine.ID); err != nil {
+		if err := f.announce(listener, target, one.ID); err != nil {
 			return err
 		}
 	}
-	for _, s := range reverse {
-		if err := f.reverse(ctx, s, o.Machine.ID, cancel); err != nil {
+	for _, spec := range plan.reverse {
+		if err := f.reverse(ctx, spec, one.ID, cancel); err != nil {
 			return err
 		}
 	}
@@ -243,7 +185,21 @@ func forwardAll(ctx context.Context, o *fanout.One, a *agentclient.Client, specs
 	return ctx.Err()
 }
 
-func over(s *wire.Session) bool { return s.State == wire.SessionExited || s.State == wire.SessionGone }
+// listenAll opens the local port of each forward, or none.
+func listenAll(specs []forwardSpec) ([]net.Listener, error) {
+	var listeners []net.Listener
+	for _, spec := range specs {
+		listener, err := net.Listen("tcp", net.JoinHostPort(spec.bind, strconv.Itoa(int(spec.port))))
+		if err != nil {
+			for _, opened := range listeners {
+				opened.Close()
+			}
+			return nil, fmt.Errorf("cannot listen: %w", err)
+		}
+		listeners = append(listeners, listener)
+	}
+	return listeners, nil
+}
 
 // forwarding holds the state of a running fleet forward command.
 type forwarding struct {
@@ -253,11 +209,11 @@ type forwarding struct {
 	slots  chan struct{}
 	wg     sync.WaitGroup
 
-	mu   sync.Mutex
-	said string // the last error printed, to suppress repeats
+	mu          sync.Mutex
+	lastProblem string // the last error printed, to suppress repeats
 }
 
-func (f *forwarding) say(l net.Listener, target, machine string) error {
+func (f *forwarding) announce(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
 		return f.call.Print(wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target})
@@ -324,10 +280,10 @@ func (f *forwarding) trouble(err error) {
 	if err != nil {
 		words = fault.Of(err).Msg
 	}
-	if words == f.said {
+	if words == f.lastProblem {
 		return
 	}
-	f.said = words
+	f.lastProblem = words
 	if words != "" {
 		f.call.Notef("fleet: %s: %s", f.name, words)
 	}
@@ -345,7 +301,7 @@ func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCa
 		}
 		s, err := f.client.Session(ctx, id)
 		switch {
-		case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && over(s):
+		case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
 			end(fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", id))
 			return
 		}

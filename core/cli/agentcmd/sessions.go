@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
@@ -17,69 +16,99 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type sessionsOptions struct {
+	running bool
+	watch   bool
+}
+
+var sessionsSpec = fanout.Spec{Does: "list its sessions", Linked: true}
+
 func sessionsCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Does: "list its sessions", Linked: true}
-	return &command.Command{Name: "sessions", Mux: command.Mux{Begins: command.BeginsWithOutput, Only: func(c *command.Call) bool { return len(c.Args) > 0 && !c.Bool("watch") }},
-		Args: "MACHINE|SELECTOR", Summary: "list the running and ended sessions of a machine", Max: 1,
+	var opts sessionsOptions
+	return &command.Command{
+		Name:    "sessions",
+		Args:    "MACHINE|SELECTOR",
+		Summary: "list the running and ended sessions of a machine",
 		Help: `COMMAND has the arguments too, except for orders. A terminal shows as much as fits; a pipe
 and --json get the whole command.
 
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
-		Flags: append(append(command.JSONFlags(true),
-			command.Bool(nil, "running", "leave out the sessions that have ended"),
-			command.Bool(nil, "watch", "keep running and print changes")), spec.Flags()...),
-		Run: func(ctx context.Context, c *command.Call) error {
-			sel, err := spec.Parse(c)
-			if err != nil {
-				return err
-			}
-			if c.Bool("watch") && c.JSON {
-				return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
-			}
-			machines, err := sel.Machines(ctx, c, via.Find)
-			if err == nil && sel.Many() && c.Bool("watch") {
-				err = reach.CheckAllAtOnce(c, "sessions --watch", machines)
-			}
-			if err != nil {
-				return err
-			}
-			return sel.Each(ctx, c, machines, reach.PerAgent(via, sessions), func(done []fanout.Done) error { return printSessions(c, done, true) })
-		}}
+		Max: 1,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
+			command.Bool(&opts.watch, "watch", "keep running and print changes"),
+		).With(sessionsSpec.Flags()...),
+		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
+		Run: func(ctx context.Context, c *command.Call) error { return runSessions(ctx, c, via, opts) },
+	}
 }
 
-func sessions(ctx context.Context, o *fanout.One, t reach.Target, a *agentclient.Client) (fanout.Outcome, error) {
-	if o.Bool("watch") {
-		return fanout.Outcome{Printed: true}, a.WatchSessions(ctx, view.WatchInterval, reach.ConnectionNotes(o.Call, t), changes(o.Call))
+func (opts *sessionsOptions) fitsMux(c *command.Call) bool { return len(c.Args) > 0 && !opts.watch }
+
+func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts sessionsOptions) error {
+	selection, err := sessionsSpec.Parse(c)
+	if err != nil {
+		return err
 	}
-	list, err := a.Sessions(ctx)
+	if opts.watch && c.JSON {
+		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	if opts.watch {
+		if err := checkAllAtOnce(selection, "sessions --watch", machines); err != nil {
+			return err
+		}
+	}
+	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return listSessions(ctx, one, via, opts)
+	}
+	table := func(done []fanout.Done) error { return printSessions(c, done, true) }
+	return selection.Each(ctx, c, machines, list, table)
+}
+
+func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if o.Bool("running") {
+	defer agent.Close()
+	if opts.watch {
+		err := agent.WatchSessions(ctx, view.WatchInterval, agent.NoteConnection, changePrinter(one.Call, opts.running))
+		return fanout.Outcome{Printed: true}, err
+	}
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if opts.running {
 		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
 	}
-	if o.JSONLines {
+	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
-			if err := o.Print(s); err != nil {
+			if err := one.Print(s); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
 		return fanout.Outcome{Printed: true}, nil
 	}
-	what := fanout.Outcome{Document: list}
-	what.Show = func(c *command.Call) error {
-		return printSessions(c, []fanout.Done{{Machine: o.Machine, Outcome: what}}, false)
+	outcome := fanout.Outcome{Document: list}
+	outcome.Show = func(c *command.Call) error {
+		return printSessions(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
 	}
-	return what, nil
+	return outcome, nil
 }
 
 // printSessions prints a table with the sessions of one or many machines.
 func printSessions(c *command.Call, done []fanout.Done, many bool) error {
 	g := &view.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {
-		g.Head, g.Flex = append([]string{"NAME"}, g.Head...), []int{0, 6, 7}
+		g.Head = append([]string{"NAME"}, g.Head...)
+		g.Flex = []int{0, 6, 7}
 	}
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Sessions)
@@ -127,18 +156,19 @@ func sessionWords(s wire.Session) []string {
 	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
 }
 
-// changes returns a function that prints each session that has changed. The comparison ignores the uptime.
-func changes(c *command.Call) func(*wire.Sessions) error {
+// changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.
+func changePrinter(c *command.Call, onlyRunning bool) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
 		before := shown
 		shown = make(map[string]string, len(list.Sessions))
 		for _, s := range list.Sessions {
-			if c.Bool("running") && sessionEnded(s) && before[s.ID] == "" { // skip ended sessions, unless they were printed while running
+			if onlyRunning && sessionEnded(s) && before[s.ID] == "" { // skip ended sessions, unless they were printed while running
 				continue
 			}
 			still := s
-			still.UptimeS, still.Exit = 0, nil // Exit is a pointer, so compare its value separately
+			still.UptimeS = 0
+			still.Exit = nil // Exit is a pointer, so compare its value separately
 			now := fmt.Sprintf("%+v %+v", still, s.Exit)
 			shown[s.ID] = now
 			if before[s.ID] == now {
@@ -155,4 +185,12 @@ func changes(c *command.Call) func(*wire.Sessions) error {
 		}
 		return nil
 	}
+}
+
+// checkSession refuses an argument that is not a session ID.
+func checkSession(word string) error {
+	if !wire.IsSessionID(word) {
+		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
+	}
+	return nil
 }

@@ -13,48 +13,56 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-func forwardAgentFlag() command.Flag {
-	return command.Bool(nil, "forward-agent", "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)").Alias("A")
-}
-
 // sessionEnv merges the variables from the SSH configuration and the command line into a new map. The command
 // line takes precedence.
-func sessionEnv(t reach.Target, given map[string]string) map[string]string {
-	env := reach.SshOptions(t).Env
+func sessionEnv(agent *reach.Agent, given map[string]string) map[string]string {
+	env := agent.SSHSession().Env
 	maps.Copy(env, given)
 	return env
 }
 
-// forwardAgent forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and
-// adds SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller must call stop() when it
-// leaves the session.
-func forwardAgent(ctx context.Context, c *command.Call, t reach.Target, a *agentclient.Client, session string, env map[string]string) (stop func(), err error) {
-	options, asked := reach.SshOptions(t), c.Bool("forward-agent")
+// sshAgentFlag is the value of -A.
+type sshAgentFlag struct {
+	forward bool
+	set     bool // if the flag is set to false, it overrides the SSH configuration
+}
+
+func (f *sshAgentFlag) flag() command.Flag {
+	const usage = "let the session use your ssh-agent while you are attached (default: ForwardAgent of the SSH configuration)"
+	return command.Bool(&f.forward, "forward-agent", usage).Alias("A").WasSet(&f.set)
+}
+
+// lend forwards the person's ssh-agent to a session, if -A or the SSH configuration asks for it, and adds
+// SSH_AUTH_SOCK to env. A missing ssh-agent is an error only with -A. The caller must call stop() when it leaves the
+// session.
+func (f sshAgentFlag) lend(ctx context.Context, agent *reach.Agent, session string, env map[string]string) (stop func(), err error) {
+	configured := agent.SSHSession()
 	switch {
-	case asked && options.Agent == "":
+	case f.forward && configured.Agent == "":
 		return nil, fault.Usagef("-A needs an ssh-agent, but neither SSH_AUTH_SOCK nor IdentityAgent specifies one").WithHint(`eval "$(ssh-agent)" && ssh-add`)
-	case !asked && (!options.Forward || options.Agent == "" || c.IsSet("forward-agent")):
+	case !f.forward && (!configured.Forward || configured.Agent == "" || f.set):
 		return func() {}, nil
 	}
 	// Check that the local socket works. Otherwise a stale SSH_AUTH_SOCK, common in old tmux windows, would
 	// displace a working ssh-agent that another client forwards to this session.
-	probe, err := net.DialTimeout("unix", c.File(options.Agent), time.Second)
+	localSocket := agent.One.File(configured.Agent)
+	probe, err := net.DialTimeout("unix", localSocket, time.Second)
 	switch {
-	case err != nil && asked:
+	case err != nil && f.forward:
 		return nil, fault.Usagef("-A needs an ssh-agent: %s", err)
 	case err != nil:
 		return func() {}, nil
 	}
 	probe.Close()
-	remote, stop, err := a.LendSSHAgent(ctx, session, c.File(options.Agent))
+	remoteSocket, stop, err := agent.LendSSHAgent(ctx, session, localSocket)
 	if errors.Is(err, agentclient.ErrNoForwarding) {
-		if !asked {
+		if !f.forward {
 			return func() {}, nil
 		}
-		return nil, fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(t.Name()))
+		return nil, fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(agent.Target.Name()))
 	}
 	if _, given := env["SSH_AUTH_SOCK"]; !given {
-		env["SSH_AUTH_SOCK"] = remote
+		env["SSH_AUTH_SOCK"] = remoteSocket
 	}
 	return stop, err
 }

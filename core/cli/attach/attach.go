@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -15,51 +16,50 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/interrupt"
 	"fleet.example/fleet/core/wire/frame"
 )
 
 // Streams selects what this process forwards to a session. The session's output is always received.
 type Streams struct {
-	Session *string // the ID of the session, for messages
-	Input   bool    // pass standard input to the session
-	Pty     bool    // the session has a terminal
-	HadPTY  bool    // the session has or had a terminal, so its output may change terminal modes
-	Signals bool    // pass the first interrupt to the command
+	Session  *string // the ID of the session, for messages
+	Input    bool    // pass standard input to the session
+	Pty      bool    // the session has a terminal
+	HadPTY   bool    // the session has or had a terminal, so its output may change terminal modes
+	Signals  bool    // pass the first interrupt to the command
+	SSHAgent bool    // the person gave -A, which the command for returning to the session repeats
 }
 
-// Run connects the local standard streams to a session, and converts the session's result to an exit
+// Transfer starts or joins a session, and carries data between the session and the local streams until the session or
+// the context ends.
+type Transfer func(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error)
+
+// Run prepares the local streams, terminal and signals, calls transfer(), and converts the session's result to an exit
 // code. On an interrupt, it either forwards the signal, or disconnects and leaves the command running.
-func Run(parent context.Context, o *fanout.One, t reach.Target, with Streams, run func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error)) error {
-	c := o.Call
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
-	defer cancel(nil)
-	forward, stop := signals(c, with.Signals, cancel)
-	defer stop()
+func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer Transfer) error {
+	c := agent.One.Call
+	ctx, disconnect := context.WithCancelCause(context.WithoutCancel(parent))
+	defer disconnect(nil)
+	forwarded, stopSignals := catchSignals(c, streams.Signals, disconnect)
+	defer stopSignals()
 	if err := parent.Err(); err != nil {
 		return err // the interrupt came before the command was started
 	}
-	at := agentclient.Attachment{Machine: command.Quote(t.Name()), Stdout: o.Out, Stderr: o.Err, Signals: forward, Terminal: command.IsTerminal(c.Stdout),
-		StderrTerminal: command.IsTerminal(c.Stderr), Notice: reach.ConnectionNotes(c, t),
-		Lost: func(from, to int64) {
-			c.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
-		}}
-	if with.Input {
-		at.Stdin = c.Stdin
+
+	local := localStreams(agent, streams)
+	local.Signals = forwarded
+	modes := &modeTracker{w: local.Stdout}
+	if local.Terminal && (streams.Pty || streams.HadPTY) {
+		local.Stdout = modes
 	}
-	modes := &modeTracker{w: at.Stdout}
-	if at.Terminal && (with.Pty || with.HadPTY) {
-		at.Stdout = modes
-	}
-	restore := func() {}
-	if with.Pty && command.IsTerminal(c.Stdin) {
+	restoreTerminal := func() {}
+	if streams.Pty && command.IsTerminal(c.Stdin) {
 		var err error
-		if restore, err = terminal(c, &at, cancel); err != nil {
+		if restoreTerminal, err = terminal(c, &local, disconnect); err != nil {
 			return err
 		}
-		at.Notice = func(text string) { // a terminal in raw mode needs \r\n
-			c.Stderr.Printf("fleet: %s: %s\r\n", t.Name(), text)
+		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
+			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
 		}
 	}
 	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet
@@ -67,39 +67,84 @@ func Run(parent context.Context, o *fanout.One, t reach.Target, with Streams, ru
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
-	exit, err := untilLeft(ctx, func() (*frame.ExitStatus, error) { return run(ctx, at) })
-	restore() // leave raw mode first, or the messages below would be misaligned
+
+	exit, err := awaitTransfer(ctx, transfer, local)
+	restoreTerminal() // leave raw mode first, or the messages below would be misaligned
 	// Reset the terminal modes only after a failure, because commands such as tput change them on purpose.
 	if err != nil || exit.Gone || exit.Code != 0 {
 		modes.reset()
 	}
-	if OutputClosed(err) {
-		c.Notef("fleet: %s: the output pipe was closed; the session goes on", t.Name())
-		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+	if err != nil {
+		return explainFailure(agent, streams, err, context.Cause(ctx))
 	}
-	switch cause := context.Cause(ctx); {
-	case err == nil:
+	return explainExit(agent, exit)
+}
+
+// Follow prints a session's output from its start until the session ends. An interrupt only disconnects.
+func Follow(ctx context.Context, agent *reach.Agent, session string) error {
+	transfer := func(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+		exit, _, err := agent.Attach(ctx, session, 0, local)
+		return exit, err
+	}
+	return Run(ctx, agent, Streams{Session: &session}, transfer)
+}
+
+// localStreams returns the command's streams as the local end of a session.
+func localStreams(agent *reach.Agent, streams Streams) agentclient.Attachment {
+	one := agent.One
+	local := agentclient.Attachment{
+		Machine:        command.Quote(agent.Target.Name()),
+		Stdout:         one.Out,
+		Stderr:         one.Err,
+		Terminal:       command.IsTerminal(one.Stdout),
+		StderrTerminal: command.IsTerminal(one.Stderr),
+		Notice:         agent.NoteConnection,
+		Lost: func(from, to int64) {
+			one.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+		},
+	}
+	if streams.Input {
+		local.Stdin = one.Stdin
+	}
+	return local
+}
+
+// explainFailure returns the command's result after a transfer has failed with err. "cause" says why this process
+// disconnected, and is nil if it did not.
+func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error {
+	machine := agent.Target.Name()
+	switch {
+	case OutputClosed(err):
+		agent.One.Notef("fleet: %s: the output pipe was closed; the session goes on", machine)
+		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	case errors.Is(cause, errTerminal):
 		return cause
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):
-		c.Notef("\nfleet: %s\nto return: %s", cause, attachLine(c, t, *with.Session))
+		agent.One.Notef("\nfleet: %s\nto return: %s", cause, returnCommand(machine, streams))
 		return nil
 	case cause != nil:
-		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").WithHint("to return to the session, run: %s", attachLine(c, t, *with.Session))
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session goes on").
+			WithHint("to return to the session, run: %s", returnCommand(machine, streams))
 	}
-	switch f := fault.Of(err); {
-	case err != nil && f.Code == agentclient.CodeInputLost:
-		return f.WithHint("the session goes on; to see its output, run: fleet attach %s %s", command.Quote(t.Name()), *with.Session)
-	case err != nil:
-		return err
-	case exit.Gone:
+	if f := fault.Of(err); f.Code == agentclient.CodeInputLost {
+		return f.WithHint("the session goes on; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
+	}
+	return err
+}
+
+// explainExit returns the command's result after the session has ended.
+func explainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
+	if exit.Gone {
 		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is not known")
-	case exit.Error != "":
-		c.Notef("fleet: %s: %s", t.Name(), exit.Error)
+	}
+	if exit.Error != "" {
+		c := agent.One.Call
+		machine := agent.Target.Name()
+		c.Notef("fleet: %s: %s", machine, exit.Error)
 		if exit.Code == noProgram && len(c.Rest) == 1 && strings.ContainsAny(c.Rest[0], " \t\n|&;<>()$`*?~") {
-			c.Notef("hint: fleet starts the command without a shell; to use one:\n      fleet exec %s -- sh -c %s", command.Quote(t.Name()), command.Quote(c.Rest[0]))
+			c.Notef("hint: fleet starts the command without a shell; to use one:\n      fleet exec %s -- sh -c %s", command.Quote(machine), command.Quote(c.Rest[0]))
 		}
 	}
 	if exit.Code != 0 {
@@ -108,13 +153,13 @@ func Run(parent context.Context, o *fanout.One, t reach.Target, with Streams, ru
 	return nil
 }
 
-// attachLine returns the command line for reattaching to a session.
-func attachLine(c *command.Call, t reach.Target, session string) string {
-	line := "fleet attach "
-	if c.Bool("forward-agent") {
-		line += "-A "
+// returnCommand returns the command line for reattaching to a session.
+func returnCommand(machine string, streams Streams) string {
+	start := "fleet attach "
+	if streams.SSHAgent {
+		start += "-A "
 	}
-	return line + command.Quote(t.Name()) + " " + session
+	return start + command.Quote(machine) + " " + *streams.Session
 }
 
 // noProgram is the shell's exit code for "command not found".
@@ -123,16 +168,16 @@ const noProgram = 127
 // lastWrite is how long fleet waits for a pending write to finish after disconnecting from the session.
 const lastWrite = 2 * time.Second
 
-// untilLeft calls run() and returns its result. Once the context ends, untilLeft waits at most lastWrite,
-// because run() may be stuck writing to a full pipe. The abandoned goroutine ends when the process exits
+// awaitTransfer calls transfer() and returns its result. Once the context ends, it waits at most lastWrite,
+// because transfer() may be stuck writing to a full pipe. The abandoned goroutine ends when the process exits
 // shortly afterwards.
-func untilLeft(ctx context.Context, run func() (*frame.ExitStatus, error)) (exit *frame.ExitStatus, err error) {
+func awaitTransfer(ctx context.Context, transfer Transfer, local agentclient.Attachment) (*frame.ExitStatus, error) {
 	ended := make(chan struct{})
 	var got *frame.ExitStatus
 	var failed error
 	go func() {
 		defer close(ended)
-		got, failed = run()
+		got, failed = transfer(ctx, local)
 	}()
 	select {
 	case <-ended:
@@ -149,38 +194,34 @@ func untilLeft(ctx context.Context, run func() (*frame.ExitStatus, error)) (exit
 	}
 }
 
-// signals installs a handler that calls cancel() on every interrupt. If `first` is true, the first interrupt
-// goes to the returned channel instead, to be forwarded to the remote command.
-func signals(c *command.Call, first bool, cancel context.CancelCauseFunc) (<-chan string, func()) {
-	got, out, done := make(chan os.Signal, 4), make(chan string, 4), make(chan struct{})
-	stop := c.Signals(got, quick.Signals()...)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		var last os.Signal
-		var at time.Time
+// catchSignals handles interrupts as interrupt.Rule says, until stop() is called. The channel carries the name of a
+// signal for the remote command. If mayForward is false, every interrupt disconnects.
+func catchSignals(c *command.Call, mayForward bool, disconnect context.CancelCauseFunc) (forwarded <-chan string, stop func()) {
+	caught := make(chan os.Signal, 4)
+	names := make(chan string, 1) // the rule forwards one signal at most
+	done := make(chan struct{})
+	stopCatching := c.Signals(caught, interrupt.Signals()...)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		var rule interrupt.Rule
 		for {
 			select {
 			case <-done:
 				return
-			case s := <-got:
-				if s == last && time.Since(at) < quick.Twice {
-					continue
+			case sig := <-caught:
+				action := rule.Next(sig)
+				if action == interrupt.Forward && mayForward {
+					names <- strings.TrimPrefix(unix.SignalName(sig.(syscall.Signal)), "SIG")
+				} else if action != interrupt.Ignore {
+					disconnect(context.Canceled)
 				}
-				again := last != nil
-				last, at = s, time.Now()
-				if again || !first || s == syscall.SIGHUP { // SIGHUP always disconnects, because the terminal is gone
-					cancel(context.Canceled)
-					continue
-				}
-				out <- strings.TrimPrefix(unix.SignalName(s.(syscall.Signal)), "SIG")
 			}
 		}
-	}()
-	return out, func() {
-		stop()
+	})
+	return names, func() {
+		stopCatching()
 		close(done)
-		<-ended
+		wg.Wait()
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux/quick"
+	"fleet.example/fleet/core/interrupt"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire/frame"
 )
@@ -28,7 +28,7 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"lss":        "fleet: web-1: no such program\n",
 	} {
 		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: func(ctx context.Context, c *command.Call) error {
-			return Run(ctx, fanout.Alone(c, fanout.Machine{}), named{}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, fanout.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 				var exit frame.ExitStatus
 				exit.Code, exit.Error = 127, "no such program"
 				return &exit, nil
@@ -49,7 +49,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		var got chan<- os.Signal
 		c := &command.Call{Signals: func(to chan<- os.Signal, _ ...os.Signal) func() { got = to; return func() {} }}
 		ctx, cancel := context.WithCancelCause(t.Context())
-		passed, stop := signals(c, true, cancel)
+		passed, stop := catchSignals(c, true, cancel)
 		defer stop()
 		got <- syscall.SIGTERM
 		got <- syscall.SIGTERM
@@ -57,7 +57,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		if name := <-passed; name != "TERM" || ctx.Err() != nil {
 			t.Errorf("%s, %v", name, ctx.Err())
 		}
-		time.Sleep(quick.Twice)
+		time.Sleep(interrupt.RepeatWindow)
 		got <- syscall.SIGTERM
 		synctest.Wait()
 		if ctx.Err() == nil {

@@ -39,7 +39,10 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 	if c.Typing != nil {
 		c.Typing()
 	}
-	winch, sizes, done, ended := make(chan os.Signal, 1), make(chan agentclient.Size, 1), make(chan struct{}), make(chan struct{})
+	winch := make(chan os.Signal, 1)
+	sizes := make(chan agentclient.Size, 1)
+	done := make(chan struct{})
+	ended := make(chan struct{})
 	signal.Notify(winch, syscall.SIGWINCH)
 	go func() {
 		defer close(ended)
@@ -56,13 +59,14 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 			}
 		}
 	}()
-	at.Size, at.Sizes = size(), sizes
-	input := &escape{r: c.Stdin, fresh: true, leave: cancel}
+	at.Size = size()
+	at.Sizes = sizes
+	input := &escape{r: c.Stdin, lineStart: true, leave: cancel}
 	at.Stdin = input
 	raw := false
-	at.Connected = func(is bool) {
-		input.apart.Store(!is)
-		if is && !raw {
+	at.Connected = func(connected bool) {
+		input.offline.Store(!connected)
+		if connected && !raw {
 			raw = true
 			if _, err := term.MakeRaw(fd); err != nil {
 				cancel(fmt.Errorf("%w: %w", errTerminal, err))
@@ -81,11 +85,11 @@ func terminal(c *command.Call, at *agentclient.Attachment, cancel context.Cancel
 // two tildes after Enter send a single tilde. Ctrl-C normally goes to the command, but detaches if the
 // connection to the machine is down.
 type escape struct {
-	r     io.Reader
-	fresh bool        // the next character is the first one of a line
-	tilde bool        // the last character was a tilde at the start of a line
-	apart atomic.Bool // true while the connection to the machine is down
-	leave context.CancelCauseFunc
+	r         io.Reader
+	lineStart bool        // the next character is the first one of a line
+	tilde     bool        // the last character was a tilde at the start of a line
+	offline   atomic.Bool // true while the connection to the machine is down
+	leave     context.CancelCauseFunc
 }
 
 const ctrlC = 3
@@ -105,24 +109,24 @@ func (e *escape) Read(p []byte) (int, error) {
 		out := make([]byte, 0, 2*n)
 		for _, b := range p[:n] {
 			switch {
-			case b == ctrlC && e.apart.Load():
+			case b == ctrlC && e.offline.Load():
 				e.leave(agentclient.ErrInterrupted)
 				return 0, agentclient.ErrDetached
 			case e.tilde && b == '.':
 				e.leave(agentclient.ErrDetached)
 				return 0, agentclient.ErrDetached // not io.EOF, because the session continues
 			case e.tilde:
-				e.tilde, e.fresh = false, false
+				e.tilde, e.lineStart = false, false
 				out = append(out, '~')
 				if b == '~' {
 					continue
 				}
-			case e.fresh && b == '~':
+			case e.lineStart && b == '~':
 				e.tilde = true
 				continue
 			}
 			out = append(out, b)
-			e.fresh = b == '\r' || b == '\n'
+			e.lineStart = b == '\r' || b == '\n'
 		}
 		if len(out) > 0 || err != nil {
 			return copy(p, out), err

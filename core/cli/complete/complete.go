@@ -126,7 +126,7 @@ func completePlace(ctx context.Context, c *command.Call, word string) []command.
 // normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
 // both the matching machines and the matching files.
 func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found []command.Candidate, files bool) {
-	if agentcmd.ParsePlace(word).Machine != "" {
+	if agentcmd.MachineOfPath(word) != "" {
 		return completePlace(ctx, c, word), false
 	}
 	if strings.Contains(word, "/") {

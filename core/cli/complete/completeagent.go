@@ -31,8 +31,8 @@ func completeSessions(ctx context.Context, c *command.Call) (found []command.Can
 func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.Candidate) {
 	machine := c.Arg(0)
 	for _, arg := range c.Args {
-		if p := agentcmd.ParsePlace(arg); p.Machine != "" {
-			machine = p.Machine
+		if named := agentcmd.MachineOfPath(arg); named != "" {
+			machine = named
 		}
 	}
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/attach"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
@@ -13,7 +12,6 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
 )
 
 func orderOutputCommand(via reach.Reach) *command.Command {
@@ -60,10 +58,7 @@ func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, machine,
 		if s.Order != id {
 			continue
 		}
-		err := attach.Run(ctx, agent.One, agent.Target, attach.Streams{Session: &s.ID}, func(ctx context.Context, at agentclient.Attachment) (*frame.ExitStatus, error) {
-			exit, _, err := agent.Attach(ctx, s.ID, 0, at)
-			return exit, err
-		})
+		err := attach.Follow(ctx, agent, s.ID)
 		if errors.As(err, new(*command.Exit)) {
 			return nil // the order's exit code does not matter, because the person asked only for the output
 		}

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/ssh/sshconfig"
 )
 
 // Agent is a client for the agent of one machine. It connects at the first request. The caller must close it.
@@ -49,4 +50,12 @@ func (a *Agent) Close() {
 // NoteConnection tells the person that the connection is lost or restored.
 func (a *Agent) NoteConnection(text string) {
 	a.One.Notef("fleet: %s: %s", a.Target.Name(), text)
+}
+
+// SSHSession returns the settings for sessions in the machine's SSH configuration.
+func (a *Agent) SSHSession() sshconfig.Session {
+	if l, ok := a.Target.(*linked); ok {
+		return l.resolver.Session(l.route.Target)
+	}
+	return sshconfig.Session{Env: map[string]string{}}
 }

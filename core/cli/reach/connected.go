@@ -47,6 +47,7 @@ func IfConnected(ctx context.Context, c *command.Call, machine string, ask func(
 // withoutRoute is a Connector that withholds the SSH configuration, so fleet-host cannot open a new connection.
 type withoutRoute struct{ Connector }
 
+// StoredLinks returns the links of the current plane, or nil if they cannot be read.
 func StoredLinks(c *command.Call) []operator.Link {
 	p, err := operator.CurrentPlane(c)
 	if err != nil {

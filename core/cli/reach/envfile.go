@@ -11,23 +11,8 @@ import (
 	"fleet.example/fleet/core/textfile"
 )
 
-const EnvFileUsage = "read variables from the K=V lines of `FILE` (- for standard input); a value is taken literally, including quotes and #"
-
 // maxEnvFile is the maximum size of an --env-file, in bytes.
 const maxEnvFile = 1 << 20
-
-// ReadEnvFiles adds the variables of each --env-file to env. A later file overrides an earlier one.
-func ReadEnvFiles(c *command.Call, env map[string]string) error {
-	for _, name := range c.StringSlice("env-file") {
-		if name == "" {
-			continue
-		}
-		if err := readEnv(c, name, env); err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // readEnv reads variables from the named file into env. The name "-" means standard input.
 func readEnv(c *command.Call, name string, env map[string]string) error {
@@ -64,7 +49,8 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 			return fault.Usagef("%s: line %d: %s", name, n, textfile.ErrEncoding)
 		}
 		k, v, ok := strings.Cut(line, "=")
-		if k = strings.TrimSpace(k); !ok || k == "" {
+		k = strings.TrimSpace(k)
+		if !ok || k == "" {
 			return fault.Usagef("%s: line %d is not K=V", name, n)
 		}
 		if words := strings.Fields(k); len(words) == 2 && words[0] == "export" {

@@ -6,9 +6,7 @@ import (
 	"net"
 	"sync"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
@@ -27,19 +25,20 @@ func OverLinks() Reach {
 // verifies the machine against its SSH account, host key and machine record (R5).
 func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
 	via := OverLinks()
-	return func(ctx context.Context, c *command.Call, m fanout.Machine) (id *wire.Identity, err error) {
-		err = WithAgentOf(ctx, fanout.Alone(c, m), via, func(_ *fanout.One, _ Target, a *agentclient.Client) error {
-			id, err = a.Identity(ctx)
-			return err
-		})
-		return id, err
+	return func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
+		agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+		if err != nil {
+			return nil, err
+		}
+		defer agent.Close()
+		return agent.Identity(ctx)
 	}
 }
 
 // server is a reference-counted handle to fleet-host, shared by all of a command's targets.
 type server struct {
 	resolver func(getenv func(string) string) sshconfig.Resolver
-	own      Behalf // set only when fleet-host itself runs the command for a client
+	behalf   Behalf // set only when fleet-host itself runs the command for a client
 
 	mu    sync.Mutex
 	host  *mux.Server
@@ -55,8 +54,8 @@ type Connector interface {
 func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.own != nil {
-		return s.own, nil
+	if s.behalf != nil {
+		return s.behalf, nil
 	}
 	if s.host == nil {
 		o, err := mux.OptionsOf(c)
@@ -76,10 +75,11 @@ func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
 func (s *server) leave() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.own != nil {
+	if s.behalf != nil {
 		return nil
 	}
-	if s.users--; s.users > 0 {
+	s.users--
+	if s.users > 0 {
 		return nil
 	}
 	host := s.host
@@ -101,8 +101,8 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	if err != nil {
 		return nil, err
 	}
-	if s.own != nil {
-		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.own.Connected(d.Host) {
+	if s.behalf != nil {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.behalf.Connected(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
@@ -110,7 +110,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	if err != nil {
 		return nil, err
 	}
-	sayConfigured(c, route)
+	explainRoute(c, route)
 	key, err := mux.KeyOf(route)
 	if err != nil {
 		return nil, err
@@ -119,14 +119,22 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	if err != nil {
 		return nil, err
 	}
-	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv),
-		hello: mux.Hello{Key: key, Host: l.Host, Plane: p.URL(), Machine: l.Machine, DataDir: l.DataDir, Runtime: l.Runtime,
-			Updates: operator.GlobalsOf(c).Updates, Artifacts: c.Getenv("FLEET_ARTIFACT_DIR")}}, nil
+	hello := mux.Hello{
+		Key:       key,
+		Host:      l.Host,
+		Plane:     p.URL(),
+		Machine:   l.Machine,
+		DataDir:   l.DataDir,
+		Runtime:   l.Runtime,
+		Updates:   operator.GlobalsOf(c).Updates,
+		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
+	}
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv), hello: hello}, nil
 }
 
-// sayConfigured explains the SSH configuration if -v is set: where it comes from, and which settings fleet
+// explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
 // ignores.
-func sayConfigured(c *command.Call, route *sshconfig.Chain) {
+func explainRoute(c *command.Call, route *sshconfig.Chain) {
 	if !operator.GlobalsOf(c).Verbose {
 		return
 	}
@@ -164,8 +172,10 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 
 func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
 	t.mu.Lock()
-	conn, fresh := t.ahead, t.dialed
-	t.ahead, t.dialed = nil, true
+	conn := t.ahead
+	fresh := t.dialed
+	t.ahead = nil
+	t.dialed = true
 	t.mu.Unlock()
 	if conn != nil {
 		return conn, nil
@@ -176,7 +186,8 @@ func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
 
 func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
 	h := t.hello
-	h.Op, h.Fresh = mux.OpStream, fresh
+	h.Op = mux.OpStream
+	h.Fresh = fresh
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return nil, secret.Text{}, err
@@ -201,7 +212,8 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		return tok, nil
 	}
 	h := t.hello
-	h.Op, h.Renew = mux.OpToken, true
+	h.Op = mux.OpToken
+	h.Renew = true
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return secret.Text{}, err
@@ -211,32 +223,6 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 		conn.Close() // the caller needs only the token
 	}
 	return secret.Of(a.Token), nil
-}
-
-// DelegateCopy delegates one copy attempt to fleet-host, which owns the connection to the machine.
-func (t *linked) DelegateCopy(ctx context.Context, c agentclient.Copy) (o agentclient.CopyOutcome, done bool, err error) {
-	h := t.hello
-	h.Op = mux.OpCopy
-	conn, a, err := t.do(ctx, h)
-	if declined(err) {
-		return o, false, nil
-	}
-	if err != nil {
-		return o, true, err
-	}
-	t.warn(a.Warning)
-	at, ok := conn.(*net.UnixConn)
-	if !ok {
-		conn.Close()
-		return o, false, nil
-	}
-	o, err = mux.HandOver(ctx, at, c)
-	return o, !declined(err), err
-}
-
-func declined(err error) bool {
-	var f *fault.Error
-	return errors.As(err, &f) && f.Code == mux.CodeDeclined
 }
 
 func (t *linked) warn(text string) {
@@ -250,7 +236,8 @@ func (t *linked) warn(text string) {
 
 func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
 	h := t.hello
-	h.Op, h.Verb = mux.OpControl, verb
+	h.Op = mux.OpControl
+	h.Verb = verb
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return nil, err
@@ -268,18 +255,10 @@ func (t *linked) Close() error {
 	return t.server.leave()
 }
 
-// SshOptions returns the session options from a machine's SSH configuration.
-func SshOptions(t Target) sshconfig.Session {
-	if l, ok := t.(*linked); ok {
-		return l.resolver.Session(l.route.Target)
-	}
-	return sshconfig.Session{Env: map[string]string{}}
-}
-
 // ForClient returns the Reach for a command that fleet-host runs for a client process. It uses only the connections
 // that fleet-host has open. p is the client's SSH environment.
 func ForClient(b Behalf, p sshconfig.Person) Reach {
-	s := &server{own: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
+	s := &server{behalf: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
 		r := operator.SSHResolver(getenv)
 		r.Person = &p
 		return r

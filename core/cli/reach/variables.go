@@ -24,7 +24,8 @@ func (v *Variables) Flags() command.Flags {
 
 // FileFlag returns --env-file alone. moreUsage is appended to its description.
 func (v *Variables) FileFlag(moreUsage string) command.Flag {
-	return command.Strings(&v.Files, "env-file", EnvFileUsage+moreUsage).KeepSpace()
+	const usage = "read variables from the K=V lines of `FILE` (- for standard input); a value is taken literally, including quotes and #"
+	return command.Strings(&v.Files, "env-file", usage+moreUsage).KeepSpace()
 }
 
 // ReadsStdin reports whether Read reads standard input.

@@ -135,7 +135,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	}
 	signals := make(chan os.Signal, 4)
 	// SIGPIPE is caught too, because a write to a closed pipe would otherwise end this process.
-	signal.Notify(signals, append(Signals(), syscall.SIGPIPE)...)
+	signal.Notify(signals, append(interrupt.Signals(), syscall.SIGPIPE)...)
 	relayed := make(chan struct{})
 	go func() {
 		defer close(relayed)
@@ -167,19 +167,6 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	}
 	return 0, false, a.rejoin()
 }
-
-// Signals returns the signals that interrupt a command.
-func Signals() []os.Signal {
-	all := []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT}
-	if !signal.Ignored(syscall.SIGHUP) { // nohup makes the process ignore SIGHUP, and it must stay ignored
-		all = append(all, syscall.SIGHUP)
-	}
-	return all
-}
-
-// Twice is the window in which a repeated signal is ignored. timeout(1) signals both the process and its
-// process group, so fleet receives two signals for a single interrupt.
-const Twice = 100 * time.Millisecond
 
 // RejoinFlag names the `fleet exec` flag that makes fleet-front resume a command after fleet-host has died.
 // The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may have started. OFFSET
@@ -274,49 +261,57 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 	return err
 }
 
-// relay forwards signals to fleet-host until the channel is closed. After a second signal or a SIGHUP, fleet-host is
-// expected to disconnect and leave the remote command running. relay exits this process if fleet-host takes too long
-// to do so, or if the output stalls after the first signal.
+// relay forwards signals to fleet-host until the channel is closed. fleet-host applies the same interrupt.Rule. relay
+// exits this process if fleet-host takes too long to disconnect, or if the output stalls after the first signal.
 func (a *attempt) relay(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)
-	ends := 0
-	var at time.Time
+	var rule interrupt.Rule
+	disconnecting := false
 	for s := range signals {
-		n, ok := s.(syscall.Signal)
-		if !ok || n == syscall.SIGPIPE || n == a.last && time.Since(at) < Twice {
+		sig, ok := s.(syscall.Signal)
+		if !ok || sig == syscall.SIGPIPE {
 			continue
 		}
-		at = time.Now()
-		if a.caught.Swap(int32(n)) == 0 {
-			go func() { // runs until relay returns or the process exits
-				if interrupt.AwaitStall(done, a.stdout, a.stderr) {
-					interrupt.StopScript(n)
-					os.Exit(interrupted)
-				}
-			}()
+		action := rule.Next(sig)
+		if action == interrupt.Ignore {
+			continue
+		}
+		previous := a.caught.Swap(int32(sig))
+		if previous == 0 {
+			go a.exitIfStalled(done, sig)
 		}
 		if !a.begun.Load() {
-			a.early = append(a.early, n)
+			a.early = append(a.early, sig)
 		}
-		if ends++; ends < 2 && n == syscall.SIGHUP {
-			ends = 2
+		if action == interrupt.Disconnect && !disconnecting {
+			disconnecting = true
+			time.AfterFunc(patience, func() { a.abandon(sig) })
 		}
-		if ends == 2 {
-			time.AfterFunc(patience, func() {
-				if a.begun.Load() {
-					a.stderr.WriteString("fleet: interrupted; the session goes on\n")
-				} else {
-					a.stderr.WriteString("fleet: interrupted; the session may have started\n")
-				}
-				interrupt.StopScript(n)
-				os.Exit(interrupted)
-			})
-		}
-		a.last, a.lastAt = n, a.frames.Load()
+		a.last = sig
+		a.lastAt = a.frames.Load()
 		// An error here means that fleet-host is gone. follow() notices that too, and returns an error.
-		a.send(Signal, int64(n), nil)
+		a.send(Signal, int64(sig), nil)
 	}
+}
+
+// exitIfStalled exits this process if nobody reads its output. It returns when "done" is closed.
+func (a *attempt) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
+	if interrupt.AwaitStall(done, a.stdout, a.stderr) {
+		interrupt.StopScript(sig)
+		os.Exit(interrupted)
+	}
+}
+
+// abandon exits this process without waiting for fleet-host.
+func (a *attempt) abandon(sig syscall.Signal) {
+	if a.begun.Load() {
+		a.stderr.WriteString("fleet: interrupted; the session goes on\n")
+	} else {
+		a.stderr.WriteString("fleet: interrupted; the session may have started\n")
+	}
+	interrupt.StopScript(sig)
+	os.Exit(interrupted)
 }
 
 // errDeclined means that fleet-host declined the command without starting it.
@@ -398,7 +393,8 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 		case a.failed == 0:
 			written, err := to.Write(buf[:m])
 			a.at += int64(written)
-			if a.failed = errno(err); a.failed != 0 {
+			a.failed = errno(err)
+			if a.failed != 0 {
 				a.send(Failed, int64(a.failed), nil) // ignore an error: it means that fleet-host is gone, and the next read reports that
 			}
 		}

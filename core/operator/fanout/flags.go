@@ -30,8 +30,9 @@ func (p Pace) check(cheap bool) error {
 
 // options holds the values of Spec.Flags, except for the filter.
 type options struct {
-	all bool
-	yes bool
+	all         bool
+	yes         bool
+	dryRunGiven bool
 	Pace
 }
 
@@ -43,7 +44,7 @@ func (s Spec) flags(o *options) command.Flags {
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
 	}
-	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
+	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines").WasGiven(&o.dryRunGiven))
 	if s.Cheap {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
 	}

@@ -91,6 +91,28 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	return sel, nil
 }
 
+// ParseSelector is like Parse, for a command that has no MACHINE argument. It returns nil if the command line has
+// neither a selector nor --all.
+func (s Spec) ParseSelector(c *command.Call) (*Selection, error) {
+	filter, err := Filter(c)
+	if err != nil {
+		return nil, err
+	}
+	var o options
+	c.Bind(s.flags(&o))
+	switch {
+	case o.all || filter != (wire.MachineFilter{}):
+		return s.Parse(c)
+	case o.ParallelGiven:
+		return nil, fault.Usagef("--parallel needs a selector or --all")
+	case o.MaxFailedGiven:
+		return nil, fault.Usagef("--max-failed needs a selector or --all")
+	case o.dryRunGiven:
+		return nil, fault.Usagef("--dry-run needs a selector or --all")
+	}
+	return nil, nil
+}
+
 // Find resolves a MACHINE argument to a machine.
 type Find func(ctx context.Context, c *command.Call, word string) (Machine, error)
 

@@ -12,7 +12,7 @@ import (
 // If fleet remembered every session, a machine could fill the memory of the workstation.
 func TestWatchForgetsSessionsThatLeftTheList(t *testing.T) {
 	var out bytes.Buffer
-	print := changes(&command.Call{Stdout: command.NewText(&out)})
+	print := changePrinter(&command.Call{Stdout: command.NewText(&out)}, false)
 	one := &wire.Sessions{Sessions: []wire.Session{{ID: "s_1"}}}
 	for _, list := range []*wire.Sessions{one, one, {}, one} {
 		if err := print(list); err != nil {

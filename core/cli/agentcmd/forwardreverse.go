@@ -44,7 +44,8 @@ func parseReverse(word string) (reverseSpec, error) {
 		}
 		return s, nil
 	}
-	if s.listen = strings.TrimPrefix(s.listen, "localhost:"); !strings.Contains(s.listen, ":") {
+	s.listen = strings.TrimPrefix(s.listen, "localhost:")
+	if !strings.Contains(s.listen, ":") {
 		s.listen = "127.0.0.1:" + s.listen
 	}
 	if _, err := place.Loopback(s.listen); err != nil {

@@ -69,7 +69,9 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	defer transport.CloseIdleConnections()
 	proxy := &httputil.ReverseProxy{Transport: renewing{transport, p.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", "agent", ""
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = "agent"
+			r.Out.Host = ""
 			r.Out.Header.Del("Authorization")
 			r.Out.Trailer = r.In.Trailer // net/http fills this map after it has read the body
 		},

@@ -1,0 +1,54 @@
+package interrupt
+
+import (
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+)
+
+// Signals returns the signals that interrupt a command on a machine.
+func Signals() []os.Signal {
+	all := []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT}
+	if !signal.Ignored(syscall.SIGHUP) { // nohup makes the process ignore SIGHUP, and it must stay ignored
+		all = append(all, syscall.SIGHUP)
+	}
+	return all
+}
+
+// RepeatWindow is the time in which the same signal counts only once. timeout(1) signals both the process and its
+// process group, so fleet receives two signals for a single interrupt.
+const RepeatWindow = 100 * time.Millisecond
+
+// Action is what fleet does about a signal while it is connected to a command on a machine.
+type Action int
+
+// Values of Action.
+const (
+	Ignore     Action = iota // the signal repeats the last one
+	Forward                  // pass the signal to the command
+	Disconnect               // exit, and leave the command running
+)
+
+// Rule decides what each signal of one command means. The first interrupt goes to the command, and any later one
+// disconnects. SIGHUP always disconnects, because the terminal is gone.
+//
+// The zero value is ready for use. A Rule is not safe for concurrent use.
+type Rule struct {
+	last   os.Signal
+	lastAt time.Time
+}
+
+// Next records a signal that has just arrived, and returns what to do about it.
+func (r *Rule) Next(sig os.Signal) Action {
+	if sig == r.last && time.Since(r.lastAt) < RepeatWindow {
+		return Ignore
+	}
+	first := r.last == nil
+	r.last = sig
+	r.lastAt = time.Now()
+	if first && sig != syscall.SIGHUP {
+		return Forward
+	}
+	return Disconnect
+}
