@@ -14,7 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -28,7 +29,7 @@ func (m *machine) fleet(stdin string, args ...string) (out, errOut string, exit 
 }
 
 // fleetOver is like fleet, but connects to the agent through the given target.
-func (m *machine) fleetOver(to cli.Target, stdin string, args ...string) (out, errOut string, exit int) {
+func (m *machine) fleetOver(to reach.Target, stdin string, args ...string) (out, errOut string, exit int) {
 	m.t.Helper()
 	var o bytes.Buffer
 	errOut, exit = m.fleetTo(&o, to, stdin, args...)
@@ -36,7 +37,7 @@ func (m *machine) fleetOver(to cli.Target, stdin string, args ...string) (out, e
 }
 
 // fleetTo is like fleetOver, but writes standard output to out.
-func (m *machine) fleetTo(out io.Writer, to cli.Target, stdin string, args ...string) (errOut string, exit int) {
+func (m *machine) fleetTo(out io.Writer, to reach.Target, stdin string, args ...string) (errOut string, exit int) {
 	m.t.Helper()
 	var e bytes.Buffer
 	exit = m.fleetApp(to).Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: out, Stderr: &e,
@@ -45,12 +46,12 @@ func (m *machine) fleetTo(out io.Writer, to cli.Target, stdin string, args ...st
 }
 
 // fleetApp returns the CLI with only the data path commands.
-func (m *machine) fleetApp(to cli.Target) *command.App {
-	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: cli.DataPath(cli.Reach{
+func (m *machine) fleetApp(to reach.Target) *command.App {
+	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reach.Reach{
 		Find: func(_ context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 			return fanout.Machine{ID: "m_x", Name: word}, nil
 		},
-		Open: func(context.Context, *command.Call, fanout.Machine) (cli.Target, error) { return to, nil },
+		Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) { return to, nil },
 	})}
 }
 

@@ -12,7 +12,8 @@ import (
 
 	"github.com/creack/pty"
 
-	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
 )
@@ -44,11 +45,11 @@ func TestCopyShowsProgressOnTerminal(t *testing.T) {
 		var drawn sync.WaitGroup
 		drawn.Go(func() { io.Copy(&shown, outer) }) // this goroutine ends when the terminal is closed
 		dialer := &pausingDialer{cliTarget: cliTarget{m}, left: 4 << 20, paused: make(chan struct{}), resume: make(chan struct{})}
-		app := &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: cli.DataPath(cli.Reach{
+		app := &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reach.Reach{
 			Find: func(_ context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 				return fanout.Machine{ID: "m_x", Name: word}, nil
 			},
-			Open: func(context.Context, *command.Call, fanout.Machine) (cli.Target, error) { return dialer, nil },
+			Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) { return dialer, nil },
 		})}
 		ended := make(chan int, 1)
 		go func() {
