@@ -425,6 +425,14 @@ func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathProbe, nil)
 }
 
+// PickUpOrders tells the agent to ask the plane for orders now. It returns the session of the order with this ID, or ""
+// if that order has not started. An agent without wire.FeatureBatches refuses the request.
+func (c *Client) PickUpOrders(ctx context.Context, order string) (session string, err error) {
+	var answer wire.OrderPickedUp
+	err = c.call(ctx, "POST", wire.PathOrderPickup, wire.OrderPickup{Order: order}, &answer)
+	return answer.Session, err
+}
+
 // act sends a control request, such as stop or drain, and returns the agent's resulting status.
 func (c *Client) act(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus

@@ -68,7 +68,7 @@ func (a Address) digest(purpose string, value []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Submission encrypts an order for the machine. `text` is the order as it was signed. The order's Audience and
+// Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Member. The order's Audience and
 // Recipient must match a.
 func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.Recipient {
@@ -79,9 +79,13 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 		return nil, err
 	}
 	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
+	s.InTurn = o.InTurn
+	s.Repair = o.Repair
+	s.NotBefore = wire.Time(o.NotBefore)
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
 	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
+	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
 	b, err := json.Marshal(same)
 	if err != nil {
 		return nil, err
@@ -92,6 +96,15 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 		s.Replaces = a.digest("replaces", []byte(o.Replaces))
 	}
 	return s, nil
+}
+
+// SealStop encrypts a stop for the machine. `member` is the stop's Batch.Member.
+func (a Address) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
+	sealed, err := a.seal(member, signature)
+	if err == nil && len(sealed) > wire.MaxSealedStop {
+		err = fmt.Errorf("the encrypted request to stop has %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
+	}
+	return wire.SealedStop{Machine: s.Machine, Order: s.Order, Sealed: sealed}, err
 }
 
 // WorkspaceDigest returns a keyed digest of the order's workspace name, or "" if the order has no workspace.

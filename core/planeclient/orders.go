@@ -83,13 +83,19 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 
 func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) (next string, err error) {
 	q := url.Values{}
-	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "after": f.After} {
+	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.Batch, "after": f.After} {
 		if v != "" {
 			q.Set(k, v)
 		}
 	}
 	if !f.Since.IsZero() {
 		q.Set("since", f.Since.String())
+	}
+	if !f.EndedSince.IsZero() {
+		q.Set("ended_since", f.EndedSince.String())
+	}
+	if f.Failed {
+		q.Set("failed", "true")
 	}
 	path := wire.PathOrders
 	if len(q) > 0 {

@@ -8,14 +8,15 @@ const (
 	// PathLogs returns the last lines of agentd's log. The query parameter n is the number of
 	// lines. With follow=1, the answer continues with new lines. With after=TEXT, the answer starts
 	// after the last occurrence of TEXT in the log.
-	PathLogs    = "/v1/logs"
-	PathStop    = "/v1/stop"    // POST StopRequest
-	PathStart   = "/v1/start"   // removes the latch file that keeps the agent stopped
-	PathUpdate  = "/v1/update"  // POST UpdateRequest
-	PathRestart = "/v1/restart" // agentd executes the installed version in place (execve), keeping its process ID
-	PathDrain   = "/v1/drain"   // agentd starts no new sessions
-	PathUndrain = "/v1/undrain"
-	PathProbe   = "/v1/probe" // runs the probes now
+	PathLogs        = "/v1/logs"
+	PathStop        = "/v1/stop"    // POST StopRequest
+	PathStart       = "/v1/start"   // removes the latch file that keeps the agent stopped
+	PathUpdate      = "/v1/update"  // POST UpdateRequest
+	PathRestart     = "/v1/restart" // agentd executes the installed version in place (execve), keeping its process ID
+	PathDrain       = "/v1/drain"   // agentd starts no new sessions
+	PathUndrain     = "/v1/undrain"
+	PathProbe       = "/v1/probe"         // runs the probes now
+	PathOrderPickup = "/v1/orders/pickup" // POST OrderPickup
 
 	PathTokens = "/v1/tokens" // POST TokenMint; served only on the agent's second socket, mint.sock
 	PathReload = "/v1/reload" // reads the credential files again; served only on mint.sock

@@ -144,7 +144,7 @@ type CheckBody struct {
 	Signers  []string  `json:"signers,omitempty"`
 	Capacity *Capacity `json:"capacity,omitempty"` // omitted until the first measurement
 	// The "answers" field lists the optional requests that this agent supports: RequestLogs and RequestProbe.
-	// Older agents support neither.
+	// It also has FeatureBatches. Older agents support fewer of them, or none.
 	Answers []string `json:"answers,omitempty"`
 	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
 	// (R18).

@@ -27,3 +27,13 @@ func FuzzParseGate(f *testing.F) {
 		}
 	})
 }
+
+func FuzzParseOrderStop(f *testing.F) {
+	f.Add([]byte(`{"schema":"fleet.stop-text/v1","order":"a","machine":"m_aaaaaaaaaaaaaaaaaaaaaaaaaa","audience":"b","signed_at":"2026-01-02T03:04:05Z"}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		s, err := ParseOrderStop(text)
+		if err == nil && (!IsOrderID(s.Order) || !IsMachineID(s.Machine)) {
+			t.Errorf("%+v is accepted", s)
+		}
+	})
+}

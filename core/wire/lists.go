@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Paths for finding machines. An older plane answers them with CodeNotFound.
@@ -105,12 +106,19 @@ type Overview struct {
 	// FailedOrders is the number of orders that failed in the last 24 hours, capped at MaxPage. It includes
 	// only orders that the caller may see.
 	FailedOrders int `json:"failed_orders"`
+	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
+	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to OverviewNames of them.
+	StuckOrders int            `json:"stuck_orders,omitempty"`
+	Stuck       []MachinePlace `json:"stuck,omitempty"`
 	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
 	// Machines listed in MaterialRotation.Leave are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
 	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed
 }
+
+// StuckAfter is how long an order must have waited on a machine that is present to count as stuck.
+const StuckAfter = 15 * time.Minute
 
 // OverviewNames is the maximum number of machines that an Overview lists per state.
 const OverviewNames = 3

@@ -16,7 +16,7 @@ const SchemaOrderText = "fleet.order-text/v1"
 
 // Size and time limits for orders.
 const (
-	MaxOrderInput = 256 << 10 // standard input, in bytes
+	MaxOrderInput = 256 << 10 // standard input and script together, in bytes
 	MaxOrderText  = 512 << 10 // the signed text, in bytes
 	// MaxSealedOrder is the maximum size of an encrypted order in bytes, including the signature and the
 	// encryption overhead.
@@ -53,6 +53,18 @@ type Order struct {
 	Replaces string `json:"replaces,omitempty"`
 	Alone    bool   `json:"alone,omitempty"` // run exclusively: wait until the machine is idle, then block other sessions and orders
 
+	// Released agents refuse an order with one of the next four fields: see NeedsBatches.
+
+	// Script is the content of a script. The machine runs it with its #! line, or else with sh. Argv[0] is then only
+	// the script's name, and Argv[1:] are its arguments.
+	Script []byte `json:"script,omitempty"`
+	// InTurn makes the order wait until the machine's earlier orders have ended.
+	InTurn bool `json:"in_turn,omitempty"`
+	// Repair lets the order start beside all other orders, and in spite of the blockers for which YieldsToRepair
+	// returns true.
+	Repair    bool       `json:"repair,omitempty"`
+	NotBefore HashedTime `json:"not_before,omitzero"` // the machine does not start the order before this time
+
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }
@@ -66,8 +78,10 @@ var (
 	errOrderCommand  = errors.New("the order has no command")
 	errOrderZeroByte = errors.New("an argument or a variable contains a zero byte")
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")
-	errOrderInput    = fmt.Errorf("the input of an order is longer than %d KiB", MaxOrderInput>>10)
+	errOrderInput    = fmt.Errorf("the input and the script of an order are longer than %d KiB", MaxOrderInput>>10)
 	errOrderTimeout  = errors.New("the timeout of an order is negative")
+	errOrderWindow   = errors.New("the order expires before it may start")
+	errOrderRepair   = errors.New("an order that repairs cannot wait for other orders")
 	errOrderExpiry   = fmt.Errorf("the expiry time of an order must be later than its signing time, by at most %d days", int(MaxOrderLife/(24*time.Hour)))
 )
 
@@ -135,12 +149,16 @@ func (o *Order) Check() error {
 		return errOrderKey
 	case len(o.Argv) == 0 || o.Argv[0] == "":
 		return errOrderCommand
-	case len(o.Input) > MaxOrderInput:
+	case len(o.Input)+len(o.Script) > MaxOrderInput:
 		return errOrderInput
 	case o.TimeoutS < 0:
 		return errOrderTimeout
 	case !o.ExpiresAt.After(o.SignedAt.Time) || o.ExpiresAt.Sub(o.SignedAt.Time) > MaxOrderLife:
 		return errOrderExpiry
+	case !o.NotBefore.Before(o.ExpiresAt.Time):
+		return errOrderWindow
+	case o.Repair && (o.Alone || o.InTurn):
+		return errOrderRepair
 	}
 	for _, a := range o.Argv {
 		if strings.ContainsRune(string(a), 0) {
@@ -156,6 +174,11 @@ func (o *Order) Check() error {
 		}
 	}
 	return nil
+}
+
+// NeedsBatches reports whether only an agent with FeatureBatches understands the order.
+func (o *Order) NeedsBatches() bool {
+	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero()
 }
 
 // NewOrderID returns a new random ID for an order.

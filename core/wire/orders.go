@@ -27,8 +27,13 @@ type OrderSubmission struct {
 	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
 	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
-	ExpiresAt       Time   `json:"expires_at"`
-	Sealed          []byte `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
+	// The next three fields repeat those of Order, so that the plane knows when to hand the order out. Only
+	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
+	InTurn    bool   `json:"in_turn,omitempty"`
+	Repair    bool   `json:"repair,omitempty"`
+	NotBefore Time   `json:"not_before,omitzero"`
+	ExpiresAt Time   `json:"expires_at"`
+	Sealed    []byte `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
 }
 
 // States of an order.
@@ -64,10 +69,29 @@ const (
 	OrderJournalLost = "journal_lost"
 )
 
+// Reasons why a command was cut off, as the code of an order that is done. The exit code of such an order is never 0.
+const (
+	OrderTimedOut = "timed_out" // the command reached Order.TimeoutS
+	// OrderStopped means that a person cancelled the order with an OrderStop. If the command had not started, the order
+	// is refused with this code.
+	OrderStopped  = "stopped"
+	OrderKilled   = "killed"   // a person ended the session with fleet kill
+	OrderShutDown = "shutdown" // the machine shut down
+)
+
+// ExitCutOff replaces the exit code 0 of a command that was cut off. It is what a shell reports after SIGTERM.
+const ExitCutOff = 143
+
+// OrderSurvivors is the code of a running order that was cut off, but has processes that the agent cannot end.
+const OrderSurvivors = "survivors"
+
 // Reasons why a machine postpones an order, in addition to the blocker codes.
 const (
 	OrderJournalFull       = "journal_full"       // the machine's order journal has too many unexpired entries
 	OrderSignersUnreadable = "signers_unreadable" // the machine cannot read the list of its signers
+	OrderShuttingDown      = "shutting_down"      // the machine is shutting down, or has a shutdown scheduled soon
+	OrderNotProbed         = "not_probed"         // the probes have not run since the agent started
+	OrderNotBefore         = "not_before"         // it is earlier than Order.NotBefore
 )
 
 // Reasons why the plane cancels an order.
@@ -75,6 +99,10 @@ const (
 	OrderPersonLocked   = "person_locked"
 	OrderOwnerChanged   = "owner_changed"   // the machine was transferred to a new owner without TransferRequest.KeepOrders
 	OrderMachineDeleted = "machine_deleted" // the machine was deleted
+	OrderTokenRemoved   = "token_removed"   // the token that submitted the order was removed
+	OrderKeyRemoved     = "key_removed"     // the key of the login that submitted the order was removed
+	OrderBatchFailed    = "batch_failed"    // a canary has failed, or the batch has reached Pacing.MaxFailed
+	OrderIDTaken        = "id_taken"        // the submitter is no signer of the machine, and another person needs the ID
 	// OrderPlaneRestored means that the plane was restored from a backup. It cannot know whether the order ran or was
 	// cancelled after the backup was made.
 	OrderPlaneRestored = "plane_restored"
@@ -83,8 +111,12 @@ const (
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
 // constants CodeWorkspaceBusy, Absent, Never and LifecycleStopped.
 const (
-	OrderWaitsClone = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
-	OrderWaitsTurn  = "earlier_order"   // an earlier order on the same machine must finish first
+	OrderWaitsClone  = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
+	OrderWaitsTurn   = "earlier_order"   // an earlier order on the same machine must finish first
+	OrderWaitsCanary = "batch_canary"    // the canaries of the batch have not succeeded yet
+	OrderWaitsPlace  = "batch_parallel"  // all places of the batch are occupied
+	OrderWaitsSilent = "batch_paused"    // see BatchPaused
+	OrderWaitsCheck  = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 
 // HoldsOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
@@ -92,6 +124,15 @@ const (
 func HoldsOrders(code string) bool {
 	switch code {
 	case CodeDraining, "disk_floor", "memory_floor", "clock_skew", "session_unusable", "groups_changed":
+		return true
+	}
+	return false
+}
+
+// YieldsToRepair reports whether an order with Order.Repair starts in spite of this reason for waiting.
+func YieldsToRepair(code string) bool {
+	switch code {
+	case "disk_floor", "memory_floor", "groups_changed", OrderNotProbed, CodeBusy, CodeOrderAlone:
 		return true
 	}
 	return false
@@ -119,7 +160,7 @@ type OrderRecord struct {
 	WaitsFor []string `json:"waits_for,omitempty"`
 	// Silent means that the machine has claimed the order, but has not renewed its claim in time.
 	Silent      bool   `json:"silent,omitempty"`
-	Code        string `json:"code,omitempty"` // why the order was refused or cancelled
+	Code        string `json:"code,omitempty"` // why the order was refused, cancelled or cut off; or OrderSurvivors
 	Exit        *int   `json:"exit"`           // the exit code; null unless the state is OrderDone
 	SubmittedAt Time   `json:"submitted_at"`
 	ClaimedAt   *Time  `json:"claimed_at"`
@@ -128,12 +169,35 @@ type OrderRecord struct {
 	ExpiresAt   Time   `json:"expires_at"`
 	SizeBytes   int64  `json:"size_bytes"`
 	Alone       bool   `json:"alone,omitempty"`
+	// Batch is the ID of the submitter's batch. It is empty if the plane that stored the order did not know batches.
+	Batch string `json:"batch,omitempty"`
+	// Retried means that a later order of the batch has replaced this one.
+	Retried   bool  `json:"retried,omitempty"`
+	Repair    bool  `json:"repair,omitempty"`
+	NotBefore *Time `json:"not_before,omitempty"`
+	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
+	// code with which the machine refused, such as OrderSignerUnknown.
+	Stop string `json:"stop,omitempty"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
 	// ArgvCut is true if Argv is truncated. Argv then comes from the machine, which keeps only the start of a long
 	// command.
 	ArgvCut bool `json:"argv_cut,omitempty"`
+}
+
+// Values of OrderRecord.Stop.
+const (
+	StopSent     = "sent"     // the machine has not fetched the stop
+	StopAccepted = "accepted" // the machine is ending the order
+)
+
+// Succeeded reports whether the command has run to its end with exit code 0.
+func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
+
+// Failed reports whether the order has ended without success, and was not cancelled.
+func (o *OrderRecord) Failed() bool {
+	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded()
 }
 
 // Orders answers GET /v1/orders.
@@ -151,7 +215,11 @@ type OrderFilter struct {
 	State     string // OrderWaiting, OrderClaimed, …
 	Submitter string // a person's name
 	Since     Time   // selects the orders that were submitted at this time or later
-	After     string // the pagination cursor: Orders.Next from the previous page
+	// A plane that does not know batches refuses the next three fields.
+	Batch      string // a batch ID; selects the current order of each machine in the batches with this ID
+	Failed     bool   // selects the orders that have failed, unless a retry has succeeded
+	EndedSince Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
+	After      string // the pagination cursor: Orders.Next from the previous page
 }
 
 // OrderClaim is a machine's request for the next order to run.
@@ -165,6 +233,11 @@ type OrderClaim struct {
 	Have []string `json:"have,omitempty"`
 	Busy []string `json:"busy,omitempty"` // the digests (OrderSubmission.WorkspaceDigest) of the workspaces that are in use
 	Idle bool     `json:"idle,omitempty"` // the machine is idle, so it can start an exclusive order (Order.Alone)
+	// Holds is the reason why the machine cannot start an ordinary order now, or "". The plane shows it for the waiting
+	// orders, and hands out only an order with Order.Repair, if YieldsToRepair allows that.
+	Holds string `json:"holds,omitempty"`
+	// Stopped acknowledges the stops of the previous OrderOffer.
+	Stopped []StopReceipt `json:"stopped,omitempty"`
 }
 
 // OrderOffer answers an OrderClaim.
@@ -176,7 +249,17 @@ type OrderOffer struct {
 	LeaseS          float64 `json:"lease_s,omitempty"` // see OrderLease
 	More            bool    `json:"more,omitempty"`    // more orders are waiting that can start now
 	NextS           float64 `json:"next_s"`            // seconds to wait before asking again, unless a CheckAnswer announces an order sooner
+	// Batches is true if the plane knows batches, and therefore OrderClaim.Holds. The machine then follows a NextS as
+	// low as MinNextS, also after an offer without an order. If such an offer has a NextS of a minute or more, the
+	// machine does not ask again by itself.
+	Batches bool `json:"batches,omitempty"`
+	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
+	// until OrderClaim.Stopped acknowledges it or the order ends.
+	Stops []SealedStop `json:"stops,omitempty"`
 }
+
+// MinNextS is the shortest OrderOffer.NextS that a machine follows.
+const MinNextS = 2
 
 // OrderReport tells the plane the state of a claimed order.
 type OrderReport struct {
@@ -186,11 +269,23 @@ type OrderReport struct {
 	// Claim echoes OrderOffer.Claim. It lets the plane ignore a stale report that arrives after the order was
 	// handed out again. It is required only if State is OrderWaiting or OrderRefused.
 	Claim int64  `json:"claim,omitempty"`
-	Code  string `json:"code,omitempty"` // why the machine refused or postponed the order
+	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
 }
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
 	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
+}
+
+// OrderPickup tells an agent, over its socket, to ask the plane for orders now (POST PathOrderPickup).
+type OrderPickup struct {
+	// Order is optional. If it is set, the agent answers when it has started this order, when it finds that it cannot
+	// start it now, or after five seconds.
+	Order string `json:"order,omitempty"`
+}
+
+// OrderPickedUp answers an OrderPickup.
+type OrderPickedUp struct {
+	Session string `json:"session,omitempty"` // the session of OrderPickup.Order, if it has started
 }

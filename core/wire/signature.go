@@ -8,5 +8,6 @@ const (
 	NamespaceChange   = "fleet-change@v1"   // for a ChangeMessage: a person changes access rights (R8)
 	NamespaceArtifact = "fleet-artifact@v1" // for the manifest of an artifact
 	NamespaceMaterial = "fleet-material@v1" // for a Statement
+	NamespaceBatch    = "fleet-batch@v1"    // for the root of a batch of orders or stops
 	NamespaceOrder    = "fleet-order@v1"
 )

@@ -1,0 +1,71 @@
+package order
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+)
+
+func batchOf(t testing.TB, n int) *Batch {
+	t.Helper()
+	texts := make([][]byte, n)
+	for i := range texts {
+		texts[i] = fmt.Appendf(nil, "order %04d\n", i)
+	}
+	b, err := NewBatch(texts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestEveryMemberLeadsToTheSignedMessage(t *testing.T) {
+	for _, n := range []int{1, 2, 3, 7, 64, 65} {
+		b := batchOf(t, n)
+		for i := range n {
+			text, message, err := ParseMember(b.Member(i))
+			if err != nil || !bytes.Equal(text, b.texts[i]) || !bytes.Equal(message, b.Message()) {
+				t.Fatalf("member %d of %d: %q, %q, %v", i, n, text, message, err)
+			}
+		}
+	}
+}
+
+func TestChangedMemberLeadsToAnotherMessage(t *testing.T) {
+	b := batchOf(t, 5)
+	member := b.Member(2)
+	for i := range member {
+		changed := bytes.Clone(member)
+		changed[i] ^= 1
+		if _, message, err := ParseMember(changed); err == nil && bytes.Equal(message, b.Message()) {
+			t.Fatalf("a change of byte %d is not noticed", i)
+		}
+	}
+}
+
+func TestMemberDoesNotShowSizeOfBatch(t *testing.T) {
+	if one, many := batchOf(t, 1).Member(0), batchOf(t, 1000).Member(999); len(one) != len(many) {
+		t.Errorf("%d bytes in a batch of one, %d bytes in a batch of 1000", len(one), len(many))
+	}
+	if bytes.Equal(batchOf(t, 2).Message(), batchOf(t, 2).Message()) {
+		t.Error("the same texts give the same root, so a machine could test a guess about the others")
+	}
+}
+
+func TestEmptyBatchIsRefused(t *testing.T) {
+	if _, err := NewBatch(nil); err == nil {
+		t.Error("no error")
+	}
+}
+
+func FuzzParseMember(f *testing.F) {
+	b := batchOf(f, 3)
+	f.Add(b.Member(1))
+	f.Add([]byte(memberPrefix + "\n"))
+	f.Fuzz(func(t *testing.T, member []byte) {
+		text, message, err := ParseMember(member)
+		if err == nil && bytes.Equal(message, b.Message()) && !bytes.HasPrefix(text, []byte("order 000")) {
+			t.Errorf("%q passes for a member", text)
+		}
+	})
+}

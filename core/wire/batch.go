@@ -1,0 +1,140 @@
+package wire
+
+// The plane's HTTP paths for batches. A plane that does not know batches answers them with CodeNotFound.
+const (
+	// PathBatches accepts orders for a batch (POST BatchSubmission, answered with BatchSubmitted), and lists the
+	// batches that the caller may see (GET, answered with Batches; the query parameter "id" selects by ID).
+	// PathBatches/SUBMITTER/ID returns one batch (GET, answered with Batch). PathBatches/SUBMITTER/ID/cancel cancels
+	// its waiting orders (POST, answered with BatchCancelAnswer).
+	PathBatches = "/v1/batches"
+	// PathOrderSupport says which machines understand the orders of a batch (POST OrderSupportRequest, answered with
+	// OrderSupport).
+	PathOrderSupport = "/v1/orders/support"
+	// PathOrderStops accepts requests to end orders that run (POST StopSubmissions, answered with StopsSubmitted).
+	PathOrderStops = "/v1/orders/stops"
+)
+
+// Limits of one request to PathBatches, PathOrderStops or PathOrderSupport. A client sends a larger batch in several
+// requests.
+const (
+	MaxBatchPart      = 250     // orders or stops
+	MaxBatchPartBytes = 4 << 20 // the body
+	MaxOrderSupport   = 5000    // machines
+)
+
+// FeatureBatches is in CheckBody.Answers if the agent understands a signature for a whole batch, an OrderStop, and the
+// fields of Order for which Order.NeedsBatches returns true.
+const FeatureBatches = "batches"
+
+// Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
+// do not know the pacing, so a plane that was taken over can ignore it.
+//
+// An order occupies a place from its claim until it ends, its machine gives it back, or its machine goes silent. An
+// order that is refused, interrupted, or done with an exit code other than 0 has failed. A silent one counts as failed
+// until its machine reports: it can pause the batch, but does not end it.
+type Pacing struct {
+	// Canary is the number of orders that must succeed before any other one is handed out. A failure among them ends
+	// the batch.
+	Canary int `json:"canary,omitempty"`
+	// Parallel is the number of places.
+	Parallel int `json:"parallel,omitempty"`
+	// MaxFailed is the number of failures that ends the batch. If Parallel is 0, the batch starts with MaxFailed
+	// places and gets one more for each success, so that a command that always fails runs only MaxFailed times.
+	MaxFailed int `json:"max_failed,omitempty"`
+}
+
+// BatchSubmission adds orders to the submitter's batch with this ID, and creates the batch if it is new. Sending it
+// again changes nothing. A batch has one current order for each of its machines.
+type BatchSubmission struct {
+	ID     string `json:"id"` // see IsOrderID; each person has IDs of their own
+	Pacing Pacing `json:"pacing,omitzero"`
+	// Size is the number of machines in the batch after all requests of this submission. The plane shows it if some
+	// never arrive.
+	Size int `json:"size"`
+	// Round is 0 for the first submission. A retry sends Batch.Round+1. Its orders have new IDs and replace the current
+	// orders of their machines, which must have ended. The first request of a round lets an ended batch go on.
+	Round  int               `json:"round,omitempty"`
+	Orders []OrderSubmission `json:"orders"`
+}
+
+// BatchSubmitted answers a BatchSubmission.
+type BatchSubmitted struct {
+	Results []OrderResult `json:"results"` // one for each order, in the same sequence
+}
+
+// OrderResult is the result for one order of a request. It has either the order or an error.
+type OrderResult struct {
+	Order *OrderRecord `json:"order,omitempty"`
+	Error *ErrorDetail `json:"error,omitempty"`
+	// Known means that the plane had the order already.
+	Known bool `json:"known,omitempty"`
+}
+
+// Schema names for the JSON documents that describe batches.
+const (
+	SchemaBatch   = "fleet.batch/v1"
+	SchemaBatches = "fleet.batches/v1"
+)
+
+// States of a batch.
+const (
+	BatchActive    = "active"    // some orders have not ended
+	BatchPaused    = "paused"    // silent machines count as failed, so no order is handed out until they report
+	BatchFailed    = "failed"    // the pacing has cancelled the waiting orders; others may still run
+	BatchCancelled = "cancelled" // a person has cancelled the waiting orders; others may still run
+	BatchDone      = "done"      // all orders have ended, with any result
+)
+
+// Batch describes the orders of one submission and of its retries.
+type Batch struct {
+	Schema      string      `json:"schema,omitempty"`
+	ID          string      `json:"id"`
+	Submitter   string      `json:"submitter"`
+	State       string      `json:"state"`
+	Pacing      Pacing      `json:"pacing,omitzero"`
+	Size        int         `json:"size"` // see BatchSubmission.Size; at least Counts.All
+	Round       int         `json:"round"`
+	SubmittedAt Time        `json:"submitted_at"`
+	EndedAt     *Time       `json:"ended_at"` // when the last order ended; null until then
+	Counts      BatchCounts `json:"counts"`
+
+	// fleet fills in the following fields. The plane never sees a command.
+	Argv   []Exact       `json:"argv,omitempty"`
+	Script string        `json:"script,omitempty"` // the name of the script; Argv[1:] are its arguments
+	Orders []OrderRecord `json:"orders,omitempty"`
+}
+
+// BatchCounts counts the current order of each machine of a batch.
+type BatchCounts struct {
+	All       int `json:"all"`
+	Succeeded int `json:"succeeded"`
+	Failed    int `json:"failed"` // see OrderRecord.Failed
+	Silent    int `json:"silent"`
+	// States counts by OrderRecord.State, and Exits counts the orders that are done by their exit codes.
+	States map[string]int `json:"states"`
+	Exits  map[int]int    `json:"exits"`
+}
+
+// Batches answers GET /v1/batches.
+type Batches struct {
+	Schema  string  `json:"schema"`
+	Batches []Batch `json:"batches"` // the latest first, at most 100
+}
+
+// BatchCancelAnswer answers a request to cancel a batch. The plane cancels those waiting orders that the caller may
+// cancel. If the caller may see the whole batch, the batch hands out no further order.
+type BatchCancelAnswer struct {
+	Cancelled int `json:"cancelled"` // the orders that this request has cancelled
+	Running   int `json:"running"`   // the orders that machines have claimed, and that go on
+}
+
+// OrderSupportRequest asks which machines understand the orders of a batch.
+type OrderSupportRequest struct {
+	Machines []string `json:"machines"` // IDs
+}
+
+// OrderSupport answers an OrderSupportRequest.
+type OrderSupport struct {
+	// Older lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
+	Older []string `json:"older"`
+}
