@@ -88,11 +88,13 @@ type Route func() *sshconfig.Chain
 // so the request can be sent to another fleet-host.
 var errGone = errors.New("fleet-host ended")
 
-// Do sends a Hello and returns the final Answer. For OpStream and OpCopy, it also returns the
+// Do sends a Hello and returns the final Answer. For OpStream, it also returns the
 // connection. An Answer.Error is returned as a fault.Error. If a shared fleet-host has ended or is
 // older than this program, Do starts another one, at most twice.
 func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answer, error) {
-	h.Build, h.Verbose, h.Hears = s.build, s.note != nil, s.stderr != nil
+	h.Build = s.build
+	h.Verbose = s.note != nil
+	h.Hears = s.stderr != nil
 	conn, err := s.dial(ctx)
 	for try := 0; ; try++ {
 		var a *Answer

@@ -4,9 +4,7 @@
 // protocol and the client. It does not import SSH.
 //
 // A client connects, sends a Hello, and reads Answers until a final one. After OpStream,
-// the connection is the byte stream to the agent's socket. After OpCopy, fleet-host
-// copies directly from or to the file that the client has opened (see CopyOrder), so that
-// the content does not pass through this socket.
+// the connection is the byte stream to the agent's socket.
 //
 // fleet-host identifies a connection by the digest of its resolved SSH configuration. The
 // client resolves the configuration in its own environment, and sends it only if
@@ -32,7 +30,7 @@ import (
 // Values of Hello.Op.
 const (
 	OpStream  = "stream"    // open a stream to the agent's API socket, and return an API token
-	OpCopy    = "copy"      // perform a copy for the client; see CopyOrder
+	OpCopy    = "copy"      // sent only by older clients, and always answered with CodeDeclined
 	OpToken   = "token"     // return an API token
 	OpControl = "control"   // start, stop or restart an agent that does not answer
 	OpStatus  = "status"    // list the open connections
@@ -40,6 +38,9 @@ const (
 	OpForget  = "forget"    // close the SSH connections to one plane's machines and drop their API tokens
 	OpRun     = quick.OpRun // run a command on behalf of the fleet launcher; see package quick
 )
+
+// CodeDeclined is the error code of the answer to OpCopy. It makes the client copy the data itself, over a stream.
+const CodeDeclined = "copy_declined"
 
 // MaxMessage is the maximum size of a message, in bytes.
 const MaxMessage = 256 << 10

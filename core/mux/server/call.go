@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
@@ -83,7 +84,8 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 	var wg sync.WaitGroup
-	defer func() { conn.Close(); wg.Wait() }()
+	defer wg.Wait()
+	defer conn.Close()
 	wg.Go(func() {
 		c.read()
 		close(c.gone)
@@ -99,12 +101,15 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runGuarded calls Config.Run, and returns ok=false if Run panics. fleet-host's other commands keep running,
-// and fleet-front takes over the one that panicked.
+// runGuarded calls Config.Run, and returns ok=false if Run panics. It logs the panic. fleet-host's other commands
+// keep running, and fleet-front takes over the one that panicked.
 func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
-		if !ok {
-			recover()
+		value := recover()
+		if value != nil && s.PanicLog != nil {
+			// The report omits the command line, which can hold secrets.
+			fmt.Fprintf(s.PanicLog, "%s fleet-host %s: panic in a command: %v\n\n%s\n",
+				time.Now().UTC().Format(time.RFC3339), s.Build.Version, value, debug.Stack())
 		}
 	}()
 	return s.Run(ctx, c), true
@@ -319,7 +324,8 @@ func (c *Call) put(kind byte, p []byte) error {
 			c.kind = kind
 		}
 		n := min(len(p), frameRoom+maxCollected-len(c.frame))
-		c.frame, p = append(c.frame, p[:n]...), p[n:]
+		c.frame = append(c.frame, p[:n]...)
+		p = p[n:]
 	}
 	if kind == quick.Notice {
 		return c.flush()

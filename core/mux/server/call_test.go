@@ -31,6 +31,13 @@ type caller struct {
 // call sends a command to a server that runs it with run().
 func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 	t.Helper()
+	return callServer(t, Config{Run: run})
+}
+
+// connect starts a server and connects to it.
+func connect(t *testing.T, conf Config) net.Conn {
+	t.Helper()
+	conf.Build = mux.Build{Version: "1", Program: 7}
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +46,7 @@ func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		New(Config{Build: mux.Build{Version: "1", Program: 7}, Run: run}).Serve(ctx, l)
+		New(conf).Serve(ctx, l)
 	}()
 	t.Cleanup(func() { cancel(); <-ended })
 	conn, err := net.Dial("unix", l.Addr().String())
@@ -48,6 +55,13 @@ func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 	}
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
+	return conn
+}
+
+// callServer sends a command to a new server.
+func callServer(t *testing.T, conf Config) *caller {
+	t.Helper()
+	conn := connect(t, conf)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -183,6 +197,32 @@ func TestPanicEndsOnlyItsCommand(t *testing.T) {
 	c.hears(quick.Begin)
 	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-front continues the command
 		t.Errorf("%q %v", b, err)
+	}
+}
+
+func TestPanicIsLogged(t *testing.T) {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	c := callServer(t, Config{PanicLog: log, Run: func(context.Context, *Call) int { panic("a fault in a command") }})
+	io.ReadAll(c.pipe) // the server closes the pipe after it has logged the panic
+	report, err := os.ReadFile(log.Name())
+	if err != nil || !bytes.Contains(report, []byte("a fault in a command")) || !bytes.Contains(report, []byte("call_test.go")) {
+		t.Errorf("the log lacks the value or the stack: %v\n%s", err, report)
+	}
+}
+
+// Released clients ask for a copy first, and copy the data themselves only after this error code.
+func TestCopyOfOlderClientIsDeclined(t *testing.T) {
+	conn := connect(t, Config{})
+	if err := mux.WriteMessage(conn, mux.Hello{Op: "copy"}); err != nil {
+		t.Fatal(err)
+	}
+	var answer mux.Answer
+	if err := mux.ReadMessage(conn, &answer); err != nil || answer.Error == nil || answer.Error.Code != "copy_declined" {
+		t.Errorf("%+v, %v", answer, err)
 	}
 }
 

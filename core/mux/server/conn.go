@@ -149,7 +149,8 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 
 // stopWaiting removes one waiter from a dial, and cancels the dial if none are left. The caller holds w.mu.
 func (w *sharedConn) stopWaiting(t *attempt) {
-	if t.waiting--; t.waiting == 0 {
+	t.waiting--
+	if t.waiting == 0 {
 		t.cancel()
 		if w.attempt == t {
 			w.attempt = nil // the dial was canceled, so the next client must not share it
@@ -194,7 +195,9 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 		defer w.mu.Unlock()
 		current := w.attempt == t
 		if current {
-			w.attempt, w.failed, w.since = nil, err, time.Now()
+			w.attempt = nil
+			w.failed = err
+			w.since = time.Now()
 		}
 		switch {
 		case err != nil:
@@ -228,7 +231,9 @@ func (w *sharedConn) discard() {
 		return
 	}
 	if conn != nil {
-		w.conn, w.dead, w.since = nil, nil, time.Now()
+		w.conn = nil
+		w.dead = nil
+		w.since = time.Now()
 	}
 	w.agents = map[agentKey]*agent{}
 	w.server.wg.Go(func() {
@@ -306,7 +311,9 @@ func (s *Server) status() *wire.Mux {
 	conns := s.list()
 	s.mu.Unlock()
 	m := s.Config.Status
-	m.Schema, m.Running, m.Connections = wire.SchemaMux, true, []wire.MuxConnection{}
+	m.Schema = wire.SchemaMux
+	m.Running = true
+	m.Connections = []wire.MuxConnection{}
 	for _, w := range conns {
 		m.Connections = append(m.Connections, w.status())
 	}

@@ -49,7 +49,9 @@ func (s *Server) maintain(ctx context.Context) {
 
 func (s *Server) checkConn(w *sharedConn, slept bool) {
 	w.mu.Lock()
-	conn, route, trust := w.live(), w.route, w.trust
+	conn := w.live()
+	route := w.route
+	trust := w.trust
 	unused := s.Idle > 0 && w.clients == 0 && w.busy == 0 && w.attempt == nil && time.Since(w.used) > s.Idle
 	for _, g := range w.agents {
 		g.refresh()

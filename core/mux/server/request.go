@@ -204,7 +204,8 @@ func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) 
 		if err != nil {
 			return err
 		}
-		if err = do(g); err == nil || try > 0 || !gone(g.conn) {
+		err = do(g)
+		if err == nil || try > 0 || !gone(g.conn) {
 			return err
 		}
 	}

@@ -47,6 +47,8 @@ type Config struct {
 	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)
 	// Run runs a command on behalf of the fleet launcher, and returns the exit code. It can be nil.
 	Run func(ctx context.Context, c *Call) (exit int)
+	// PanicLog receives a report of each panic in Run. It can be nil.
+	PanicLog io.Writer
 	// Upkeep installs automatic updates. It is started in the background once per machine and connection,
 	// after the machine's identity has been verified. It can be nil.
 	Upkeep func(ctx context.Context, m Upkept)
@@ -90,7 +92,6 @@ type Server struct {
 	conns         map[string]*sharedConn
 	clients       int
 	lastUsed      time.Time
-	copies        int // number of running OpCopy requests
 	retired       bool
 	stop          context.CancelFunc
 	closeListener func() error
@@ -136,7 +137,11 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 		s.enter(1)
 		s.wg.Go(func() {
-			defer func() { c.Close(); s.enter(-1); <-slots }()
+			defer func() {
+				c.Close()
+				s.enter(-1)
+				<-slots
+			}()
 			end := context.AfterFunc(ctx, func() { c.Close() })
 			defer end()
 			s.client(ctx, c)
@@ -261,7 +266,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 	case mux.OpStream, mux.OpToken:
 		a.stream(ctx)
 	case mux.OpCopy:
-		a.copy(ctx)
+		a.answer(mux.Answer{Error: mux.Exit(fault.New(fault.Failure, mux.CodeDeclined, "fleet-host makes no copies for its clients"))})
 	case mux.OpControl:
 		a.control(ctx)
 	case mux.OpRun:

@@ -58,7 +58,9 @@ func newSpare(far net.Conn) *spare {
 func (s *spare) Read(p []byte) (int, error) {
 	if !s.begun {
 		c := <-s.first
-		s.begun, s.left, s.err = true, c.b, c.err
+		s.begun = true
+		s.left = c.b
+		s.err = c.err
 	}
 	if len(s.left) > 0 {
 		n := copy(p, s.left)
@@ -75,7 +77,9 @@ func (s *spare) Read(p []byte) (int, error) {
 func (s *spare) WriteTo(w io.Writer) (int64, error) {
 	if !s.begun {
 		c := <-s.first
-		s.begun, s.left, s.err = true, c.b, c.err
+		s.begun = true
+		s.left = c.b
+		s.err = c.err
 	}
 	n, err := w.Write(s.left)
 	s.left = nil

@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+)
+
+// inMux lists the commands that the mux may run. Do not extend it: a command in the mux shares a process with all
+// connections of the person, and does not have the person's environment or file descriptors.
+var inMux = map[string]command.Begins{
+	"audit":      command.BeginsWithOutput,
+	"exec":       command.BeginsItself,
+	"file cat":   command.BeginsOnSuccess,
+	"file ls":    command.BeginsWithOutput,
+	"host ls":    command.BeginsWithOutput,
+	"logs":       command.BeginsWithOutput,
+	"ls":         command.BeginsWithOutput,
+	"mux status": command.BeginsWithOutput,
+	"sessions":   command.BeginsWithOutput,
+	"show":       command.BeginsWithOutput,
+}
+
+// byPath returns all commands and subcommands by names such as "file ls".
+func byPath(parent string, commands []*command.Command) map[string]*command.Command {
+	all := map[string]*command.Command{}
+	for _, cmd := range commands {
+		path := strings.TrimSpace(parent + " " + cmd.Name)
+		all[path] = cmd
+		maps.Copy(all, byPath(path, slices.Concat(cmd.Sub, cmd.Verbs)))
+	}
+	return all
+}
+
+func TestOnlyListedCommandsDeclareMux(t *testing.T) {
+	declared := map[string]command.Begins{}
+	for path, cmd := range byPath("", Commands("", reach.Reach{})) {
+		if cmd.Mux.Begins != command.NotInMux {
+			declared[path] = cmd.Mux.Begins
+		}
+	}
+	if !maps.Equal(declared, inMux) {
+		t.Errorf("got  %v\nwant %v", declared, inMux)
+	}
+}
+
+// idleClient is a client of the mux that accepts every command.
+type idleClient struct{ reach.Behalf }
+
+func (idleClient) Stream() {}
+
+func (idleClient) Begin(ctx context.Context, _ bool) (string, context.Context, error) {
+	return "", ctx, nil
+}
+
+func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
+	for _, reversed := range []bool{false, true} {
+		commands := Commands("", reach.Reach{})
+		all := byPath("", commands)
+		var ran []string
+		for path, cmd := range all {
+			cmd.Run = func(context.Context, *command.Call) error {
+				ran = append(ran, path)
+				return nil
+			}
+			if reversed {
+				slices.Reverse(cmd.Sub)
+				slices.Reverse(cmd.Verbs)
+			}
+		}
+		if reversed {
+			slices.Reverse(commands)
+		}
+		runForClient(idleClient{}, commands)
+		for _, cmd := range all {
+			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard)})
+		}
+		slices.Sort(ran)
+		if want := slices.Sorted(maps.Keys(inMux)); !slices.Equal(ran, want) {
+			t.Errorf("reversed %v: the mux ran %q, want %q", reversed, ran, want)
+		}
+	}
+}
