@@ -368,6 +368,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
+	a.sessions.Resume()
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
 		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkSoon,
 		Facts: func() {

@@ -227,7 +227,10 @@ func notStarted(err error) error {
 }
 
 // Look implements order.Sessions.
-func (s *orderSessions) Look(id string) (state string, exit int) { return s.sessions.Outcome(id) }
+func (s *orderSessions) Look(id string) (state string, exit int) {
+	o := s.sessions.Outcome(id)
+	return o.State, o.Exit
+}
 
 // Idle implements order.Sessions.
 func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }

@@ -99,19 +99,19 @@ func (m *Manager) query(ctx context.Context, r *record) (*frame.InfoAnswer, erro
 	return &info, frame.ParseJSON(p, &info)
 }
 
-// Signal sends a signal to the session's process group. `name` is the signal's name without SIG,
-// such as TERM. The error can wrap ErrNotFound, ErrEnded, ErrUnclear or ErrBadSignal.
-func (m *Manager) Signal(ctx context.Context, id, name string) error {
+// loadStarted waits until a session has started, and returns its record.
+func (m *Manager) loadStarted(ctx context.Context, id string) (*record, error) {
 	if err := m.waitStarted(ctx, id); err != nil {
-		return err
+		return nil, err
 	}
-	r, err := m.load(id)
-	if err != nil {
-		return err
-	}
+	return m.load(id)
+}
+
+// sendSignal asks a session host to send the named signal.
+func (m *Manager) sendSignal(ctx context.Context, r *record, name string) error {
 	t, p, err := m.ask(ctx, r, frame.Signal, []byte(name))
 	if err != nil {
-		switch shim.StateOf(m.dirOf(id)) {
+		switch shim.StateOf(m.dirOf(r.ID)) {
 		case shim.Gone:
 			return ErrEnded
 		case shim.Unclear:
@@ -178,10 +178,7 @@ func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 // uses Replay. Otherwise, the caller closes the connection. The error can wrap ErrNotFound or
 // ErrUnclear.
 func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
-	if err := m.waitStarted(ctx, id); err != nil {
-		return nil, err
-	}
-	r, err := m.load(id)
+	r, err := m.loadStarted(ctx, id)
 	if err != nil {
 		return nil, err
 	}

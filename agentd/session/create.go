@@ -60,10 +60,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
 		return id, nil
 	}
-	if m.countRunning(others)+len(others) >= maxRunning {
-		return "", ErrTooMany
-	}
-	if err := m.enterAlone(id, o); err != nil {
+	if err := m.admit(id, o, others); err != nil {
 		return "", err
 	}
 	if o.Begin != nil {
@@ -82,9 +79,11 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}()
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair}
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
-	cfg.Input, cfg.TimeoutS, cfg.Tied = o.Input, o.Timeout.Seconds(), o.ID != ""
+	cfg.Input, cfg.Script = o.Input, o.Script
+	cfg.TimeoutS = o.Timeout.Seconds()
+	cfg.Tied = o.ID != ""
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
@@ -209,8 +208,10 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	if err != nil {
 		return err
 	}
+	id, order := cfg.ID, cfg.Tied // the callback must not keep cfg, which contains secrets
+	ended := func() { m.sessionEnded(id, order) }
 	if h := m.spares.take(); h != nil {
-		err := m.startOn(ctx, h, b)
+		err := m.startOn(ctx, h, b, ended)
 		// An idle session host can exit just before it gets the session. If no lock file exists, that host has not
 		// started anything, so a new session host can take the session.
 		if _, locked := os.Lstat(filepath.Join(cfg.Dir, shim.LockFile)); err == nil || ctx.Err() != nil || !errors.Is(locked, fs.ErrNotExist) {
@@ -221,16 +222,17 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	if err != nil {
 		return err
 	}
-	return m.startOn(ctx, h, b)
+	return m.startOn(ctx, h, b, ended)
 }
 
-// startOn gives the session to h and waits until h reports success or an error.
-func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte) (err error) {
+// startOn gives the session to h and waits until h reports success or an error. After a success, `ended` is called
+// when the session is over.
+func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, ended func()) (err error) {
 	defer func() {
 		if err != nil {
 			h.close()
 		} else {
-			m.spares.track(h, m.SweepSoon)
+			m.spares.track(h, ended)
 		}
 	}()
 	deadline, _ := ctx.Deadline()

@@ -65,6 +65,8 @@ type Manager struct {
 	Changed func() // called when the result of Unusable has changed
 	// Started, if it is not nil, is called after a session has started. It must not block.
 	Started func()
+	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.
+	Ended func()
 
 	mu         sync.Mutex
 	starting   map[string]bool
@@ -77,6 +79,8 @@ type Manager struct {
 	children   children
 	limits     login.Limits
 	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
+
+	terminating sync.Map // its keys are the IDs of the sessions that Terminate is ending
 
 	findReserve sync.Once
 	hasReserve  atomic.Bool // see usesReserve

@@ -17,6 +17,12 @@ type Order struct {
 	Timeout time.Duration // the command's time limit, or 0 for no limit
 	// Alone means that no other session is allowed to run at the same time.
 	Alone bool
+	// Repair lets the session start beside an order that runs alone, and beyond the limit of sessions. It overrides
+	// Alone.
+	Repair bool
+	// Script, if it is not empty, is run with its #! line, or else with sh. The request's Argv then holds the script's
+	// name and its arguments. The script is stored in the session's directory until the session ends.
+	Script []byte
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error
@@ -40,6 +46,17 @@ type alone struct{ session, order string }
 func (m *Manager) CreateForOrder(ctx context.Context, req wire.SessionRequest, o Order) error {
 	_, err := m.create(ctx, req, o)
 	return err
+}
+
+// admit returns an error if the new session `id` cannot start beside the running sessions and those in `starting`.
+func (m *Manager) admit(id string, o Order, starting map[string]bool) error {
+	if o.Repair {
+		return nil
+	}
+	if m.countRunning(starting)+len(starting) >= maxRunning {
+		return ErrTooMany
+	}
+	return m.enterAlone(id, o)
 }
 
 // enterAlone returns an AloneError if the new session `id` cannot start because either it or a running session
@@ -91,22 +108,4 @@ func (m *Manager) Idle() bool {
 	starting := len(m.starting)
 	m.mu.Unlock()
 	return starting == 0 && m.Running() == 0
-}
-
-// Outcome returns the state of a session, and its exit code if it has ended. Unlike Get, it does not ask
-// the session host.
-func (m *Manager) Outcome(id string) (state string, exit int) {
-	dir := m.dirOf(id)
-	starting := m.isStarting(id)
-	life := shim.StateOf(dir)
-	if e, err := shim.ReadExit(dir); err == nil {
-		return wire.SessionExited, e.Code
-	}
-	switch {
-	case starting || life == shim.Alive:
-		return wire.SessionRunning, 0
-	case life == shim.Gone:
-		return wire.SessionGone, 0
-	}
-	return wire.SessionUnclear, 0
 }

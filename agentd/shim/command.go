@@ -51,13 +51,22 @@ func startFailure(err error) wire.SessionExit {
 	return e
 }
 
+// program returns the file to execute and its arguments.
+func program(c *Config) (path string, argv []string, err error) {
+	switch {
+	case len(c.Script) > 0:
+		return scriptCommand(c)
+	case c.Path != "":
+		return c.Path, c.Argv, nil
+	}
+	path, err = lookPath(c.Argv[0], c.Cwd, c.Env)
+	return path, c.Argv, err
+}
+
 func start(c *Config) (*command, error) {
-	path := c.Path
-	if path == "" {
-		var err error
-		if path, err = lookPath(c.Argv[0], c.Cwd, c.Env); err != nil {
-			return nil, err
-		}
+	path, argv, err := program(c)
+	if err != nil {
+		return nil, err
 	}
 	if st, err := os.Stat(c.Cwd); err != nil {
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
@@ -66,7 +75,7 @@ func start(c *Config) (*command, error) {
 	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // check access here, because exec's error would name the program instead of the directory
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
-	cmd := &exec.Cmd{Path: path, Args: c.Argv, Env: c.Env, Dir: c.Cwd}
+	cmd := &exec.Cmd{Path: path, Args: argv, Env: c.Env, Dir: c.Cwd}
 	if err := withLimits(cmd, c.Limits); err != nil {
 		return nil, err
 	}
@@ -234,7 +243,7 @@ var errEnded = errors.New("the command has ended")
 
 // signal sends a signal to the command's process group. The "SIG" prefix in the name is optional.
 func (c *command) signal(name string) error {
-	num := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
+	num := signalNumber(name)
 	if num == 0 {
 		return fmt.Errorf("unknown signal %q", name)
 	}

@@ -4,15 +4,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/wire"
 )
 
 // This file applies only to sessions that run orders. Such a session gets its input from the order, not from a
 // client, and may have a time limit. The session host handles both features, so they work even while agentd is down.
 // The command is also killed if the session host dies (see tie). Otherwise it could exceed its time limit, and run at
 // the same time as orders that must wait for it to end.
-
-// killAfter is the time between SIGTERM and SIGKILL for a command that has exceeded its time limit.
-const killAfter = 10 * time.Second
 
 // feed queues data for the command's standard input, followed by EOF.
 func (in *input) feed(data []byte) {
@@ -26,19 +25,20 @@ func (in *input) feed(data []byte) {
 	}
 }
 
-// limit sends SIGTERM to the command's process group after d, and SIGKILL after d+killAfter. Both timers
+// limit sends SIGTERM to the command's process group after d, and SIGKILL after d+KillAfter. Both timers
 // pause while the machine is suspended. The caller must call stop() when the command has ended.
-func (c *command) limit(d time.Duration) (stop func()) {
+func (c *command) limit(dir string, d time.Duration) (stop func()) {
 	if d <= 0 {
 		return func() {}
 	}
 	term := time.AfterFunc(d, func() {
+		RecordCutOff(dir, wire.OrderTimedOut)
 		c.mu.Lock()
-		c.killAt = time.Now().Add(killAfter)
+		c.killAt = time.Now().Add(KillAfter)
 		c.mu.Unlock()
 		c.signal("TERM")
 	})
-	kill := time.AfterFunc(d+killAfter, func() { c.signal("KILL") })
+	kill := time.AfterFunc(d+KillAfter, func() { c.signal("KILL") })
 	return func() {
 		term.Stop()
 		kill.Stop()

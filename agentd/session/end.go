@@ -1,0 +1,207 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/wire"
+)
+
+// shutdownFile is an empty file in a session's directory. It says that the machine began to shut down while the
+// session ran.
+const shutdownFile = "shutdown"
+
+// exitKilled is the exit code that a shell reports after SIGKILL.
+const exitKilled = 137
+
+// watchEvery is how often agentd looks at a session whose end no pipe announces.
+const watchEvery = 250 * time.Millisecond
+
+// Outcome says how far a session has come.
+type Outcome struct {
+	State string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
+	Exit  int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
+	// CutOff is "", wire.OrderTimedOut, wire.OrderStopped, wire.OrderKilled or wire.OrderShutDown. It can be set while
+	// the session still runs.
+	CutOff string
+	// Survivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
+	// they are gone.
+	Survivors bool
+}
+
+// Outcome returns the outcome of a session. Unlike Get, it does not ask the session host.
+func (m *Manager) Outcome(id string) Outcome {
+	dir := m.dirOf(id)
+	starting := m.isStarting(id)
+	life := shim.StateOf(dir)
+	exit, err := shim.ReadExit(dir)
+	o := Outcome{CutOff: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
+	switch {
+	case err == nil:
+		o.State, o.Exit = wire.SessionExited, exit.Code
+		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shutdownFile) {
+			o.CutOff = wire.OrderShutDown
+		}
+	case starting || life == shim.Alive:
+		o.State = wire.SessionRunning
+		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
+	case life == shim.Unclear:
+		o.State = wire.SessionUnclear
+	case shim.Marked(dir, shutdownFile): // the shutdown killed the session host together with the command
+		o.State, o.Exit = wire.SessionExited, exitKilled
+		if o.CutOff == "" {
+			o.CutOff = wire.OrderShutDown
+		}
+	default:
+		o.State = wire.SessionGone
+	}
+	return o
+}
+
+// Signal sends a signal to a session. `name` is the signal's name without SIG, such as TERM. A signal that asks a
+// program to end (see shim.EndsJob) goes to the whole job, and cuts it off with the cause wire.OrderKilled. Any other
+// signal goes to the command's process group. The error can wrap ErrNotFound, ErrEnded, ErrUnclear or ErrBadSignal.
+func (m *Manager) Signal(ctx context.Context, id, name string) error {
+	r, err := m.loadStarted(ctx, id)
+	if err != nil {
+		return err
+	}
+	if shim.EndsJob(name) {
+		return m.cutOff(ctx, r, wire.OrderKilled, name)
+	}
+	return m.sendSignal(ctx, r, name)
+}
+
+// Terminate ends the whole job of a session with the cause wire.OrderStopped. The job gets SIGTERM at once, and
+// SIGKILL after shim.KillAfter, even if agentd restarts in between. Terminate does not wait for the end. It has no
+// effect on a session that has ended or is being terminated. The error can wrap ErrNotFound or ErrUnclear.
+func (m *Manager) Terminate(ctx context.Context, id string) error {
+	r, err := m.loadStarted(ctx, id)
+	if err != nil {
+		return err
+	}
+	if _, underway := m.terminating.LoadOrStore(id, struct{}{}); underway {
+		return nil
+	}
+	if err := shim.Mark(m.dirOf(id), shim.StopFile); err != nil {
+		m.Log.Warn("cannot record that the session must end", "session", id, "error", err)
+	}
+	if err := m.cutOff(ctx, r, wire.OrderStopped, "TERM"); err != nil {
+		m.terminating.Delete(id)
+		if errors.Is(err, ErrEnded) {
+			return nil
+		}
+		return err
+	}
+	m.background.Go(func() { m.killLater(r) })
+	return nil
+}
+
+// cutOff records the cause and sends the signal. The cause is recorded first, because the job can end at once. The
+// session host records a cause too, but an older one does not.
+func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) error {
+	dir := m.dirOf(r.ID)
+	if m.Outcome(r.ID).State == wire.SessionExited {
+		return ErrEnded
+	}
+	first, err := shim.RecordCutOff(dir, cause)
+	if err != nil {
+		m.Log.Warn("cannot record why the session is ended", "session", r.ID, "error", err)
+	}
+	err = m.sendSignal(ctx, r, signal)
+	if first && errors.Is(err, ErrEnded) { // the command has just ended by itself
+		os.Remove(filepath.Join(dir, shim.CutOffFile))
+	}
+	return err
+}
+
+// killLater finishes Terminate for an older session host, which neither continues a stopped command nor knows
+// shim.StopFile. Any other session host does both by itself, and the repetition is harmless.
+func (m *Manager) killLater(r *record) {
+	ctx := context.Background() // each request has its own deadline
+	m.sendSignal(ctx, r, "CONT")
+	deadline := time.Now().Add(shim.KillAfter)
+	if st, err := os.Lstat(filepath.Join(m.dirOf(r.ID), shim.StopFile)); err == nil && st.ModTime().Before(time.Now()) {
+		deadline = time.Now().Add(time.Until(st.ModTime().Add(shim.KillAfter)))
+	}
+	killed := false
+	for m.stillRuns(r.ID) {
+		if !killed && time.Now().After(deadline) {
+			killed = m.sendSignal(ctx, r, "KILL") == nil
+		}
+	}
+	m.terminating.Delete(r.ID)
+}
+
+// stillRuns waits for watchEvery, and reports whether the session may be running. It returns false if the Manager
+// shuts down.
+func (m *Manager) stillRuns(id string) bool {
+	select {
+	case <-m.closedChan():
+		return false
+	case <-time.After(watchEvery):
+	}
+	state := m.Outcome(id).State
+	return state == wire.SessionRunning || state == wire.SessionUnclear
+}
+
+// Resume takes care of the orders' sessions that an earlier agentd has left running: it completes an interrupted
+// Terminate, and calls m.Ended for each when it ends. Call it once, at the start.
+func (m *Manager) Resume() {
+	m.background.Go(func() {
+		for _, r := range m.runningOrders() {
+			m.background.Go(func() { m.resume(r) })
+		}
+	})
+}
+
+func (m *Manager) resume(r *record) {
+	if shim.Marked(m.dirOf(r.ID), shim.StopFile) {
+		if err := m.Terminate(context.Background(), r.ID); err != nil {
+			m.Log.Warn("cannot end session", "session", r.ID, "error", err)
+		}
+	}
+	for m.stillRuns(r.ID) {
+	}
+	m.sessionEnded(r.ID, true)
+}
+
+// sessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
+func (m *Manager) sessionEnded(id string, order bool) {
+	if order && m.Ended != nil {
+		m.Ended()
+	}
+	m.SweepSoon()
+}
+
+// NoteShutdown records that the machine shuts down. An order that is killed afterwards has the cause
+// wire.OrderShutDown. agentd must record this, because systemd kills the session hosts of a user's service without
+// warning.
+func (m *Manager) NoteShutdown() {
+	for _, r := range m.runningOrders() {
+		if err := shim.Mark(m.dirOf(r.ID), shutdownFile); err != nil {
+			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
+		}
+	}
+}
+
+// runningOrders returns the records of the orders' sessions whose session host is or may be alive.
+func (m *Manager) runningOrders() (running []*record) {
+	ids, err := m.ids()
+	if err != nil {
+		m.Log.Warn("cannot find the running orders", "error", err)
+	}
+	for _, id := range ids {
+		if shim.StateOf(m.dirOf(id)) == shim.Gone {
+			continue
+		}
+		if r, err := m.load(id); err == nil && r.Order != "" {
+			running = append(running, r)
+		}
+	}
+	return running
+}

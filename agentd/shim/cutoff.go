@@ -1,0 +1,71 @@
+package shim
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Files in a session's directory that describe how the job is ended. None of them needs a data block, so they can be
+// created on a full disk.
+const (
+	// CutOffFile is a symbolic link whose target is the cause, such as wire.OrderTimedOut. It exists before the exit
+	// record does.
+	CutOffFile = "cutoff"
+	// StopFile is empty. agentd creates it before it sends SIGTERM, to say that SIGKILL must follow after KillAfter.
+	StopFile = "stop"
+	// SurvivorsFile is empty. The session host creates it if SIGKILL has not ended the whole job.
+	SurvivorsFile = "survivors"
+)
+
+// KillAfter is how long a job that was told to end has until it gets SIGKILL.
+const KillAfter = 10 * time.Second
+
+// endingSignals are the signals with which a person asks a program to end.
+var endingSignals = []syscall.Signal{unix.SIGTERM, unix.SIGKILL, unix.SIGINT, unix.SIGQUIT, unix.SIGHUP}
+
+// signalNumber returns the signal with this name, or 0. The "SIG" prefix is optional.
+func signalNumber(name string) syscall.Signal {
+	return unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
+}
+
+// EndsJob reports whether a request to send the named signal cuts off the session's job.
+func EndsJob(name string) bool { return slices.Contains(endingSignals, signalNumber(name)) }
+
+// RecordCutOff records why the job of the session in dir is cut off. The first cause is kept, and `first` reports
+// whether it is this one.
+func RecordCutOff(dir, cause string) (first bool, err error) {
+	err = os.Symlink(cause, filepath.Join(dir, CutOffFile))
+	if errors.Is(err, fs.ErrExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// ReadCutOff returns the cause that RecordCutOff has recorded, or "".
+func ReadCutOff(dir string) string {
+	cause, _ := os.Readlink(filepath.Join(dir, CutOffFile))
+	return cause
+}
+
+// Mark creates an empty file in a session's directory. An existing file keeps its modification time.
+func Mark(dir, name string) error {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// Marked reports whether Mark has created the file.
+func Marked(dir, name string) bool {
+	_, err := os.Lstat(filepath.Join(dir, name))
+	return err == nil
+}
