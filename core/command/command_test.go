@@ -28,8 +28,14 @@ type got struct {
 
 func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	t.Helper()
+	var (
+		slice        []string
+		str          string
+		boolB, boolC bool
+		dur          time.Duration
+	)
 	action := func(_ context.Context, c *Call) error {
-		g = &got{c.Args, c.Rest, c.StringSlice("slice"), c.String("str"), c.Bool("bool"), c.Bool("c"), c.Span("dur"), c.Without("")[1:]}
+		g = &got{c.Args, c.Rest, slice, str, boolB, boolC, dur, c.Without("")[1:]}
 		if c.Arg(0) == "fail" {
 			return fault.New(fault.NotFound, "not_found", "no such thing").WithHint("look elsewhere")
 		}
@@ -40,14 +46,14 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	}
 	flags := func() Flags {
 		return append(JSONFlags(true),
-			String(nil, "str", "", "").Alias("s"),
-			Bool(nil, "bool", "").Alias("b"),
-			Bool(nil, "c", ""),
-			Strings(nil, "slice", "").Alias("l"),
-			Duration(nil, "dur", time.Minute, "how `LONG`"))
+			String(&str, "str", "", "").Alias("s"),
+			Bool(&boolB, "bool", "").Alias("b"),
+			Bool(&boolC, "c", ""),
+			Strings(&slice, "slice", "").Alias("l"),
+			Duration(&dur, "dur", time.Minute, "how `LONG`"))
 	}
 	app := &App{Name: "fleet", Summary: "x", Version: "1",
-		Flags: Flags{String(nil, "plane", "", "")},
+		Flags: Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{
 			{Name: "do", Args: "[THING]…", Summary: "does", Max: -1, Flags: flags(), Run: action},
 			{Name: "one", Args: "THING", Summary: "takes one", Min: 1, Max: 1, Run: action, FailureExit: 255},
@@ -218,7 +224,7 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	var name string
 	var words []string
 	app := &App{Name: "fleet", Summary: "x",
-		Flags:    Flags{String(nil, "plane", "", "")},
+		Flags:    Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "s"}}}},
 		External: func() []*Command {
 			return []*Command{{Name: "hello", Run: func(_ context.Context, c *Call) error {
@@ -243,7 +249,7 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 func TestHelpWrapsAtWidth(t *testing.T) {
 	long := strings.Repeat("words of help ", 20)
 	app := &App{Name: "fleet", Summary: "x", Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
-		Flags: Flags{String(nil, "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}}}
+		Flags: Flags{String(new(string), "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}}}
 	for _, args := range [][]string{{"help"}, {"help", "do"}} {
 		var out strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdout: &out, Getenv: func(string) string { return "" }}); exit != 0 {
@@ -265,10 +271,12 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 
 func TestGivenIgnoresConfiguration(t *testing.T) {
 	for _, args := range [][]string{{"do"}, {"do", "--num", "4"}} {
+		var num int
+		var given, set bool
 		app := &App{Name: "fleet", Config: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
-			Commands: []*Command{{Name: "do", Flags: Flags{Int[int](nil, "num", 2, "")}, Run: func(_ context.Context, c *Call) error {
-				if given := len(args) > 1; c.Given("num") != given || c.Int("num") != 3+len(args)/3 {
-					t.Errorf("%v: given %v, %d", args, c.Given("n"), c.Int("n"))
+			Commands: []*Command{{Name: "do", Flags: Flags{Int(&num, "num", 2, "").WasGiven(&given).WasSet(&set)}, Run: func(_ context.Context, c *Call) error {
+				if given != (len(args) > 1) || !set || num != 3+len(args)/3 {
+					t.Errorf("%v: given %t, set %t, %d", args, given, set, num)
 				}
 				return nil
 			}}}}
@@ -282,8 +290,8 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 func TestUsageErrorMessages(t *testing.T) {
 	app := &App{Name: "t", Commands: []*Command{{Name: "do", Summary: "do it", Max: 0,
 		Flags: Flags{
-			Int[int](nil, "n", 0, ""), Int[int](nil, "many", 0, ""), String(nil, "key", "", "").Required(),
-			Bool(nil, "quiet", "").Env("T_QUIET"), Duration(nil, "wait", 0, ""), Choice(nil, "when", "now", "", "now", "never"),
+			Int(new(int), "n", 0, ""), Int(new(int), "many", 0, ""), String(new(string), "key", "", "").Required(),
+			Bool(new(bool), "quiet", "").Env("T_QUIET"), Duration(new(time.Duration), "wait", 0, ""), Choice(new(string), "when", "now", "", "now", "never"),
 		},
 		Run: func(context.Context, *Call) error { return nil }},
 		{Name: "move", Args: "SRC DST", Min: 2, Max: 2}, {Name: "lead", Args: "MACHINE [PORT:]TARGET…", Min: 2, Max: -1},
@@ -323,10 +331,11 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 		{"", "", "later", "t: configuration: when must be one of now, never, not \"later\"\n"},
 	} {
 		t.Setenv("T_WHEN", tt.variable)
+		var when, other string
 		var out, errOut strings.Builder
-		app := &App{Name: "t", Commands: []*Command{{Name: "do", Flags: Flags{Choice(nil, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(nil, "other", "now", "", "now", "never")},
+		app := &App{Name: "t", Commands: []*Command{{Name: "do", Flags: Flags{Choice(&when, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(&other, "other", "now", "", "now", "never")},
 			Run: func(_ context.Context, c *Call) error {
-				_, err := out.WriteString(c.String("other") + " " + c.String("when"))
+				_, err := out.WriteString(other + " " + when)
 				return err
 			}}},
 			Config: func() (map[string]string, error) {
@@ -343,10 +352,10 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 }
 
 func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
-	selectors := Flags{Bool(nil, "all", ""), String(nil, "selector", "", "").Alias("l")}
-	app := &App{Name: "t", Flags: Flags{String(nil, "plane", "", "")}, Commands: []*Command{
-		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, Instead: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(nil, "t", ""))...)},
-		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int[int](nil, "n", 0, ""))},
+	selectors := Flags{Bool(new(bool), "all", ""), String(new(string), "selector", "", "").Alias("l")}
+	app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
+		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, Instead: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...)},
+		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
 	const dashes = "t: `--` is missing before the command to run\nhint: "
 	for line, want := range map[string]string{

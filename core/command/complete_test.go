@@ -12,11 +12,11 @@ import (
 
 // completing returns a program whose values come from the given function.
 func completing(values func(*Call, Slot) []string) *App {
-	a := &App{Name: "p", Flags: Flags{String(nil, "plane", "", "")}, Topics: []Topic{{Name: "codes", Text: "x"}}}
+	a := &App{Name: "p", Flags: Flags{String(new(string), "plane", "", "")}, Topics: []Topic{{Name: "codes", Text: "x"}}}
 	a.Commands = []*Command{
 		{Name: "run", Args: "MACHINE -- CMD…", Max: 1, Rest: RestRequired, Flags: Flags{
-			Bool(nil, "t", ""), Bool(nil, "secret", "").Hidden(), String(nil, "w", "", "a `PLACE`"),
-			String(nil, "scope", "", "the scope: user or system"), Int[int](nil, "n", 0, ""), Choice(nil, "when", "", "", "now", "never")}},
+			Bool(new(bool), "t", ""), Bool(new(bool), "secret", "").Hidden(), String(new(string), "w", "", "a `PLACE`"),
+			String(new(string), "scope", "", "the scope: user or system"), Int(new(int), "n", 0, ""), Choice(new(string), "when", "", "", "now", "never")}},
 		{Name: "group", Sub: []*Command{{Name: "add", Args: "NAME FILE…", Min: 1, Max: -1}}},
 		CompleteCommand(func() *App { return a }, Completer{Values: func(_ context.Context, c *Call, s Slot) (found []Candidate, files bool) {
 			for _, v := range values(c, s) {
@@ -43,7 +43,9 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 	} {
 		a := completing(func(c *Call, s Slot) []string {
 			if s.Takes("MACHINE", "PLACE") {
-				return []string{s.Name + "@" + c.String("plane") + c.Arg(0)}
+				var plane string
+				c.Bind(Flags{String(&plane, "plane", "", "")})
+				return []string{s.Name + "@" + plane + c.Arg(0)}
 			}
 			return nil
 		})

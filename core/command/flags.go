@@ -44,34 +44,34 @@ const (
 
 // Bool declares a flag that takes no value.
 func Bool(into *bool, name, usage string) Flag {
-	return Flag{kind: boolFlag, name: name, usage: usage, store: storing(into, func(v *cli.Context) bool { return v.Bool(name) })}
+	return Flag{kind: boolFlag, name: name, usage: usage, store: func(v *cli.Context) { *into = v.Bool(name) }}
 }
 
 // String declares a flag that takes any text.
 func String(into *string, name, initial, usage string) Flag {
 	return Flag{kind: stringFlag, name: name, usage: usage, initial: initial,
-		store: storing(into, func(v *cli.Context) string { return v.String(name) })}
+		store: func(v *cli.Context) { *into = v.String(name) }}
 }
 
 // Strings declares a flag that can be repeated. A value is not split at commas. Spaces around it are removed, unless
 // KeepSpace is called.
 func Strings(into *[]string, name, usage string) Flag {
-	return Flag{kind: stringsFlag, name: name, usage: usage, store: storing(into, func(v *cli.Context) []string {
+	return Flag{kind: stringsFlag, name: name, usage: usage, store: func(v *cli.Context) {
 		values, _ := v.Value(name).([]string)
-		return slices.Clone(values)
-	})}
+		*into = slices.Clone(values)
+	}}
 }
 
 // Int declares a flag that takes a whole number.
 func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
 	return Flag{kind: intFlag, name: name, usage: usage, initial: formatInt(int64(initial)),
-		store: storing(into, func(v *cli.Context) N { return N(v.Int64(name)) })}
+		store: func(v *cli.Context) { *into = N(v.Int64(name)) }}
 }
 
 // Duration declares a flag that takes a duration in the format of ParseSpan.
 func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
 	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&span{initial}).String(),
-		store: storing(into, func(v *cli.Context) time.Duration { return v.Generic(name).(*span).d })}
+		store: func(v *cli.Context) { *into = v.Generic(name).(*span).d }}
 }
 
 // Choice declares a flag that takes one of the allowed words. Any other word is a usage error, whether it comes from
@@ -81,14 +81,6 @@ func Choice(into *string, name, initial, usage string, allowed ...string) Flag {
 	f.kind = choiceFlag
 	f.allowed = allowed
 	return f
-}
-
-func storing[T bool | string | []string | int | int64 | time.Duration](into *T, read func(*cli.Context) T) func(*cli.Context) {
-	return func(values *cli.Context) {
-		if into != nil {
-			*into = read(values)
-		}
-	}
 }
 
 // Alias gives the flag a second name.

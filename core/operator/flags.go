@@ -62,14 +62,5 @@ func SSHFlags(into *sshconfig.Flags) command.Flags {
 	}
 }
 
-// SSHOptions returns the values of SSHFlags, with all paths made absolute.
-func SSHOptions(c *command.Call) sshconfig.Flags { return SSHOptionsAsGiven(c).Absolute() }
-
-// SSHOptionsAsGiven returns the values of SSHFlags with paths as they were typed.
-func SSHOptionsAsGiven(c *command.Call) (f sshconfig.Flags) {
-	c.Bind(SSHFlags(&f))
-	return f
-}
-
 // PortFlag returns the flag -p, which is one of SSHFlags.
 func PortFlag(into *int) command.Flag { return command.Int(into, "p", 0, "`PORT`") }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -125,6 +126,14 @@ func TestWireImportsOnlyStandardLibrary(t *testing.T) {
 			if first, _, _ := strings.Cut(imp, "/"); strings.Contains(first, ".") || imp == "net/http" {
 				t.Errorf("core/wire imports %s; want only the standard library, without net/http", imp)
 			}
+		}
+	}
+}
+
+func TestOnlyPackageCommandImportsFlagLibrary(t *testing.T) {
+	for _, p := range ours(t) {
+		if slices.Contains(p.Imports, "github.com/urfave/cli/v2") && p.ImportPath != module+"core/command" {
+			t.Errorf("%s imports urfave/cli; declare flags with package command", p.ImportPath)
 		}
 	}
 }

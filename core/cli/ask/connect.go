@@ -27,16 +27,6 @@ func ConnectPlane(c *command.Call) (*operator.Plane, *planeclient.Client, error)
 	return plane, client, nil
 }
 
-// OnPlane calls f() with a client from Connect.
-func OnPlane(c *command.Call, f func(*planeclient.Client) error) error {
-	client, err := Connect(c)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	return f(client)
-}
-
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.Find {
 	return func(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
