@@ -67,6 +67,8 @@ type Agent interface {
 	Drain(on bool) error
 	Draining() bool
 	Probe(ctx context.Context) error
+	// PickUpOrders asks the plane for orders now. It returns the session of the named order, or "".
+	PickUpOrders(ctx context.Context, order string) (session string)
 	Reload()
 }
 
@@ -144,6 +146,7 @@ var agentRoutes = []route{
 	{"POST", wire.PathDrain, fullToken, (*Server).drain},
 	{"POST", wire.PathUndrain, fullToken, (*Server).undrain},
 	{"POST", wire.PathProbe, fullToken, (*Server).probe},
+	{"POST", wire.PathOrderPickup, fullToken, (*Server).pickUpOrders},
 }
 
 // mintRoutes are the routes of mint.sock.

@@ -111,6 +111,22 @@ func (s *Server) probe(w http.ResponseWriter, r *http.Request) error {
 	return s.answerStatus(w, s.Agent.Probe(ctx))
 }
 
+// pickupWait is how long a client waits for its order to start (see wire.OrderPickup).
+const pickupWait = 5 * time.Second
+
+func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
+	var req wire.OrderPickup
+	if err := readBody(w, r, &req); err != nil {
+		return err
+	}
+	if req.Order != "" && !wire.IsOrderID(req.Order) {
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID")
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), pickupWait)
+	defer cancel()
+	return answer(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
+}
+
 func (s *Server) reload(w http.ResponseWriter, _ *http.Request) error {
 	s.Agent.Reload()
 	return s.answerStatus(w, nil)

@@ -13,8 +13,11 @@ type Gate struct {
 	Machine   func() string // the machine ID
 	Address   order.Address // this machine's address, which an order must match
 	Key       Opener
-	Signature func(text, signature []byte) error // returns a NotStarted error if the signature is not accepted
+	Signature Verifier
 }
+
+// Verifier returns a NotStarted error unless a signer of the machine has signed the message in this namespace.
+type Verifier func(namespace string, message, signature []byte) error
 
 // Opener decrypts orders.
 type Opener interface {
@@ -24,11 +27,8 @@ type Opener interface {
 // Admit decrypts and verifies an order. `id` is the order's ID according to the plane. All errors have type
 // *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
-	text, signature, err := g.Key.Open(sealed)
+	text, err := g.signedText(sealed)
 	if err != nil {
-		return nil, refused(wire.OrderUnreadable)
-	}
-	if err := g.Signature(text, signature); err != nil {
 		return nil, err
 	}
 	o, err := wire.ParseOrder(text)
@@ -43,15 +43,47 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
 	return o, nil
 }
 
+// AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
+func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, error) {
+	text, err := g.signedText(sealed)
+	if err != nil {
+		return nil, err
+	}
+	s, err := wire.ParseOrderStop(text)
+	switch {
+	case err != nil, s.Order != id:
+		return nil, refused(wire.OrderUnreadable)
+	case s.Machine != g.Machine() || s.Audience != g.Address.Audience:
+		return nil, refused(wire.OrderNotForMachine)
+	}
+	return s, nil
+}
+
+// signedText decrypts a text, and returns it if a signer has signed it, alone or as a member of a batch.
+func (g *Gate) signedText(sealed []byte) ([]byte, error) {
+	opened, signature, err := g.Key.Open(sealed)
+	if err != nil {
+		return nil, refused(wire.OrderUnreadable)
+	}
+	if !order.IsMember(opened) {
+		return opened, g.Signature(wire.NamespaceOrder, opened, signature)
+	}
+	text, message, err := order.ParseMember(opened)
+	if err != nil {
+		return nil, refused(wire.OrderUnreadable)
+	}
+	return text, g.Signature(wire.NamespaceBatch, message, signature)
+}
+
 // SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the
 // trusted keys, so removing a key takes effect at once.
-func SignedBy(signers func() (artifact.Signers, error)) func(text, signature []byte) error {
-	return func(text, signature []byte) error {
+func SignedBy(signers func() (artifact.Signers, error)) Verifier {
+	return func(namespace string, message, signature []byte) error {
 		keys, err := signers()
 		if err != nil {
 			return waits(wire.OrderSignersUnreadable)
 		}
-		switch _, err := keys.VerifyIn(wire.NamespaceOrder, text, signature); {
+		switch _, err := keys.VerifyIn(namespace, message, signature); {
 		case errors.Is(err, artifact.ErrUntrusted):
 			return refused(wire.OrderSignerUnknown)
 		case err != nil:

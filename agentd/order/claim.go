@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -13,6 +14,7 @@ import (
 // busy describes the orders that are currently running or starting.
 type busy struct {
 	orders     int
+	repairs    int             // how many of them have wire.Order.Repair
 	have       []string        // the IDs of these orders, for wire.OrderClaim.Have
 	workspaces map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	alone      bool            // one of these orders allows no other work to run alongside it
@@ -25,8 +27,12 @@ type busy struct {
 func (r *Runner) busy() busy {
 	b := busy{workspaces: map[string]bool{}}
 	machine := r.Gate.Machine()
-	add := func(n Name, workspaceDigest string, alone bool) {
+	add := func(n Name, workspaceDigest string, alone, repair bool) {
 		b.orders++
+		if repair {
+			b.repairs++
+			workspaceDigest = ""
+		}
 		b.alone = b.alone || alone
 		if workspaceDigest != "" {
 			b.workspaces[workspaceDigest] = true
@@ -40,29 +46,51 @@ func (r *Runner) busy() busy {
 	b.unreported = len(r.answers) > 0
 	for n, e := range r.Journal.Orders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
-			add(n, e.WorkspaceDigest, e.Alone)
+			add(n, e.WorkspaceDigest, e.Alone, e.Repair)
 		}
 	}
 	for n, s := range r.starting {
-		add(n, s.workspaceDigest, s.alone)
+		add(n, s.workspaceDigest, s.alone, s.repair)
 	}
 	return b
 }
 
-// mayClaim reports whether the machine can start another order, and has a reason to ask the plane for
-// one.
+// holds returns why an ordinary order cannot start now, or "".
+func (r *Runner) holds(b busy) string {
+	switch code := r.Holds(); {
+	case code != "":
+		return code
+	case b.alone:
+		return wire.CodeOrderAlone
+	case b.orders-b.repairs >= maxRunning:
+		return wire.CodeBusy
+	}
+	return ""
+}
+
+// mayClaim reports whether the machine has a reason to ask the plane for an order. A machine that cannot start
+// ordinary orders asks too, because the plane may have a repair or a stop for it, and shows the reason for the orders
+// that wait.
 func (r *Runner) mayClaim() bool {
 	r.mu.Lock()
 	wanted := r.announced.Load() || !time.Now().Before(r.askAt)
+	told := r.toldHolds
+	oldPlane := time.Now().Before(r.oldPlaneUntil)
 	r.mu.Unlock()
-	if !wanted || r.Holds() != "" {
+	if !wanted && told == "" {
 		return false
 	}
-	b := r.busy()
-	return b.orders < maxRunning && !b.alone
+	switch holds := r.holds(r.busy()); {
+	case holds == "":
+		return true
+	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.began) < probesTake:
+		return false
+	default:
+		return wanted || holds != told
+	}
 }
 
-// claim asks the plane for one order, and starts it.
+// claim asks the plane for one order or for stops, and acts on the answer.
 func (r *Runner) claim(ctx context.Context, p Plane) error {
 	b := r.busy()
 	if b.unreported {
@@ -71,28 +99,47 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		return nil
 	}
 	r.announced.Store(false) // clear it before the request, so that a check can set it again during the request
-	r.Journal.Forget(r.Now())
-	offer, err := p.ClaimOrder(ctx, wire.OrderClaim{Have: b.have, Busy: slices.Sorted(maps.Keys(b.workspaces)), Idle: b.orders == 0 && r.Sessions.Idle()})
+	request := wire.OrderClaim{
+		Have:    b.have,
+		Busy:    slices.Sorted(maps.Keys(b.workspaces)),
+		Idle:    b.orders == 0 && r.Sessions.Idle(),
+		Holds:   r.holds(b),
+		Stopped: r.takeReceipts(),
+	}
+	if request.Holds == "" { // so the clock is right
+		r.Journal.Forget(r.Now())
+	}
+	offer, err := p.ClaimOrder(ctx, request)
 	if rejected(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil
 	}
 	if err != nil {
 		return err
 	}
-	// If the plane sent an order, schedule another claim, because the plane may ignore our report and offer that
-	// order again. If it sent none, wait until a check says that orders are waiting, so that idle machines do not
-	// poll.
-	next := time.Duration(never)
-	if wire.IsOrderID(offer.ID) {
-		next = within(offer.NextS, minAskAfter, maxAskAfter)
-		if r.accept(ctx, offer) && offer.More {
-			r.announced.Store(true)
-		}
-	}
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.askAt = time.Now().Add(next)
+	r.askAt = time.Now().Add(askAfter(offer))
+	r.toldHolds = request.Holds
+	r.oldPlaneUntil = time.Time{}
+	if !offer.Batches {
+		r.oldPlaneUntil = time.Now().Add(maxAskAfter)
+	}
+	r.mu.Unlock()
+	r.takeStops(ctx, offer.Stops)
+	if wire.IsOrderID(offer.ID) && r.accept(ctx, offer) && offer.More {
+		r.announced.Store(true)
+	}
 	return nil
+}
+
+// askAfter returns how long the machine waits after this offer before it asks again by itself.
+func askAfter(offer *wire.OrderOffer) time.Duration {
+	switch {
+	case offer.Batches && offer.NextS > 0 && offer.NextS < minAskAfter.Seconds():
+		return within(offer.NextS, soonestAsk, minAskAfter)
+	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
+		return within(offer.NextS, minAskAfter, maxAskAfter)
+	}
+	return never // an idle machine does not poll; a check says when orders are waiting
 }
 
 // accept starts an order that the plane has handed out, or queues a report that says why the order cannot
@@ -104,7 +151,9 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("the plane sent an order that this machine does not accept", err)
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
-	n, s, b := Name{o.Machine, o.ID}, start{r.Gate.Address.WorkspaceDigest(o), o.Alone, offer.Claim, r.Now()}, r.busy()
+	n := Name{o.Machine, o.ID}
+	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: o.Alone, repair: o.Repair, claim: offer.Claim, fetched: r.Now()}
+	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
 	case errors.Is(err, errKnown):
@@ -112,21 +161,47 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
-	case err != nil:
-	case b.workspaces[s.workspaceDigest]:
-		err = waits(wire.CodeWorkspaceBusy)
-	case o.Alone && b.orders > 0:
-		err = waits(wire.CodeBusy)
 	}
-	if err != nil {
+	// A blocker comes first, because the journal's verdict is wrong if the clock is.
+	if err := cmp.Or(r.blocked(o), err, b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
+	ctx, s.cancel = context.WithCancelCause(ctx)
 	r.mu.Lock()
 	r.starting[n] = s
 	r.mu.Unlock()
 	r.spawn(func() { r.start(ctx, o, n, s) })
 	return true
+}
+
+// blocked returns a NotStarted error if a blocker holds this order.
+func (r *Runner) blocked(o *wire.Order) error {
+	code := r.Holds()
+	if code == "" || o.Repair && wire.YieldsToRepair(code) {
+		return nil
+	}
+	return waits(code)
+}
+
+// roomFor returns a NotStarted error if the order cannot start beside the running ones.
+func (b busy) roomFor(o *wire.Order, workspaceDigest string) error {
+	ordinary := b.orders - b.repairs
+	switch {
+	case o.Repair && b.repairs >= maxRepairs:
+		return waits(wire.CodeBusy)
+	case o.Repair:
+		return nil
+	case b.alone:
+		return waits(wire.CodeOrderAlone)
+	case b.workspaces[workspaceDigest]:
+		return waits(wire.CodeWorkspaceBusy)
+	case ordinary >= maxRunning, o.Alone && b.orders > 0:
+		return waits(wire.CodeBusy)
+	case o.InTurn && ordinary > 0:
+		return waits(wire.OrderWaitsTurn)
+	}
+	return nil
 }
 
 // reportAgain makes the runner resend the status of an order that is already in the journal. The plane offers
@@ -153,10 +228,12 @@ func (r *Runner) refuse(id string, claim int64, err error) bool {
 
 // start runs an order in a new session. It writes the session ID to the journal before creating the session.
 func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
+	defer s.cancel(nil)
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
-		if code := r.Holds(); code != "" { // check again, because the preparation can take a long time
-			return waits(code)
+		// Check again, because the preparation can take a long time.
+		if err := cmp.Or(ctx.Err(), r.blocked(o)); err != nil {
+			return err
 		}
 		err := r.Journal.Start(o, s.workspaceDigest, session, s.fetched)
 		written = err == nil
@@ -169,7 +246,9 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		if written {
 			r.Journal.Abandon(n) // if this cannot write the journal, look() writes it later
 		}
-		r.refuse(o.ID, s.claim, err)
+		if context.Cause(ctx) != errStopped { // the stop has a report of its own
+			r.refuse(o.ID, s.claim, err)
+		}
 	}
 	if ctx.Err() == nil {
 		r.warn("did not start order "+o.ID, err)

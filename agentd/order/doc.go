@@ -6,6 +6,10 @@
 //     only when an order arrives (R37).
 //  2. As long as the machine keeps its journal, it starts each order at most once (R38).
 //  3. The plane learns what became of every order that the machine has claimed.
+//  4. Only a stop that a signer signed for this machine ends an order through the plane. The machine acknowledges a
+//     stop after the session has been told to end, or after the journal forbids the order, so a crash cannot lose an
+//     acknowledged stop.
+//  5. An order that was cut off never has the exit code 0.
 //
 // # Why an order starts at most once
 //
@@ -38,7 +42,7 @@
 // If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early must not
 // run again. The journal therefore stores a cutoff time, `floor`: the latest retention deadline of any
 // forgotten order. It refuses every order that expires before the floor. If the floor were in the future, the
-// journal would also refuse new orders. The machine therefore claims and forgets orders only while its clock
+// journal would also refuse new orders. The machine therefore starts and forgets orders only while its clock
 // agrees with the plane's clock. A plane that lies about the time can only delay and drop orders, which it can
 // do anyway.
 //

@@ -64,15 +64,20 @@ func (n *Name) UnmarshalText(b []byte) error {
 
 // Entry is what the journal remembers about an order.
 type Entry struct {
-	Session         string    `json:"session"`
-	State           string    `json:"state"` // wire.OrderRunning, wire.OrderDone or wire.OrderInterrupted
-	Exit            *int      `json:"exit,omitempty"`
-	Confirmed       bool      `json:"confirmed,omitempty"` // the plane knows how the order ended
-	WorkspaceDigest string    `json:"lane,omitempty"`      // see wire.OrderSubmission
-	Alone           bool      `json:"alone,omitempty"`
-	Replaces        string    `json:"replaces,omitempty"`
-	SignedAt        wire.Time `json:"signed_at"`
-	ExpiresAt       wire.Time `json:"expires_at"`
+	Session string `json:"session"`
+	// State is wire.OrderRunning, OrderDone or OrderInterrupted. It is OrderRefused, and there is no session, if a
+	// person stopped the order before it started.
+	State           string `json:"state"`
+	Exit            *int   `json:"exit,omitempty"`
+	Confirmed       bool   `json:"confirmed,omitempty"` // the plane knows how the order ended
+	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
+	Alone           bool   `json:"alone,omitempty"`
+	Replaces        string `json:"replaces,omitempty"`
+	// Released agents ignore the next two fields, and drop them when they write the journal.
+	Code      string    `json:"code,omitempty"` // why the order was cut off or refused
+	Repair    bool      `json:"repair,omitempty"`
+	SignedAt  wire.Time `json:"signed_at"`
+	ExpiresAt wire.Time `json:"expires_at"`
 }
 
 // document is the content of the file.
@@ -95,7 +100,7 @@ func (e *NotStarted) Error() string { return "cannot start the order: " + e.Code
 func refused(code string) error { return &NotStarted{wire.OrderRefused, code} }
 func waits(code string) error   { return &NotStarted{wire.OrderWaiting, code} }
 
-// errKnown is the error for an order that the machine has already started.
+// errKnown is the error for an order that the machine has already started, or that a person has stopped.
 var errKnown = errors.New("the order is already in the journal")
 
 // Open reads the journal. If there is none, or if it is damaged, Open creates a new one and returns
@@ -214,6 +219,8 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 		return refused(wire.OrderSignedAhead)
 	case !o.ExpiresAt.After(j.floor):
 		return refused(wire.OrderJournalLost)
+	case now.Before(o.NotBefore.Time):
+		return waits(wire.OrderNotBefore)
 	}
 	if o.Replaces != "" {
 		for n, e := range j.orders {
@@ -237,7 +244,7 @@ func (j *Journal) Start(o *wire.Order, workspaceDigest, session string, now time
 		return err
 	}
 	n := Name{o.Machine, o.ID}
-	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: o.Alone, Replaces: o.Replaces,
+	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: o.Alone, Repair: o.Repair, Replaces: o.Replaces,
 		SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	if err := j.save(); err != nil {
 		delete(j.orders, n)
@@ -251,15 +258,41 @@ func (j *Journal) Abandon(n Name) error {
 	return j.change(func() { delete(j.orders, n) })
 }
 
-// End records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
+// End records how an order ended, and why it was cut off if it was. If the write fails, the next Save retries it. If agentd exits before that,
 // the next agentd reads the result from the session's files again.
-func (j *Journal) End(n Name, state string, exit *int) error {
+func (j *Journal) End(n Name, state string, exit *int, cutOff string) error {
 	return j.change(func() {
-		if e, ok := j.orders[n]; ok && e.State == wire.OrderRunning {
-			e.State, e.Exit, e.WorkspaceDigest, e.Alone = state, exit, "", false
-			j.orders[n] = e
+		e, ok := j.orders[n]
+		if !ok || e.State != wire.OrderRunning {
+			return
 		}
+		j.orders[n] = Entry{Session: e.Session, State: state, Exit: exit, Code: cutOff, Replaces: e.Replaces, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
 	})
+}
+
+// Forbid records that the order of a stop must never start. It changes nothing if the journal has the order already.
+// The entry lasts as long as that of the latest order which the stop covers. If the write fails, the next Save retries
+// it.
+func (j *Journal) Forbid(s *wire.OrderStop) error {
+	n := Name{s.Machine, s.Order}
+	latest := s.SignedAt.Add(wire.MaxOrderAhead)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if _, known := j.orders[n]; !known {
+		if len(j.orders) >= maxOrders {
+			return waits(wire.OrderJournalFull)
+		}
+		j.orders[n] = Entry{State: wire.OrderRefused, Code: wire.OrderStopped, SignedAt: wire.Time{Time: latest}, ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLife)}}
+	}
+	return j.save()
+}
+
+// Lookup returns what the journal remembers about an order.
+func (j *Journal) Lookup(n Name) (e Entry, known bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	e, known = j.orders[n]
+	return e, known
 }
 
 // Confirm records whether the plane knows how the order ended.

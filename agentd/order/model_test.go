@@ -28,12 +28,13 @@ type world struct {
 	r      *Runner
 	events []string
 
-	journal  []byte // the file; nil if it is missing
-	full     bool   // the disk is full
-	crashIn  int    // number of operations until agentd crashes; 0: never
-	sessions map[string]*session
-	runs     map[run]int // how often each order started with each journal
-	signed   map[string]bool
+	journal    []byte // the file; nil if it is missing
+	full       bool   // the disk is full
+	crashIn    int    // number of operations until agentd crashes; 0: never
+	sessions   map[string]*session
+	runs       map[run]int // how often each order started with each journal
+	signed     map[string]bool
+	stopSigned map[string]bool // by order ID
 }
 
 // run is a pair of an order's ID and a journal's public key. An order is allowed to start once for each
@@ -41,9 +42,11 @@ type world struct {
 type run struct{ id, recipient string }
 
 type session struct {
-	order string
-	state string
-	exit  int
+	order     string
+	state     string
+	exit      int
+	cutOff    string
+	survivors bool
 }
 
 type plane interface {
@@ -135,12 +138,49 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	return nil
 }
 
-func (w *world) Look(id string) (string, int) {
+func (w *world) Look(id string) Outcome {
 	s := w.sessions[id]
 	if s == nil {
-		return wire.SessionGone, 0
+		return Outcome{State: wire.SessionGone}
 	}
-	return s.state, s.exit
+	return Outcome{State: s.state, Exit: s.exit, CutOff: s.cutOff, Survivors: s.survivors}
+}
+
+// Terminate marks the session. The test decides when it ends.
+func (w *world) Terminate(_ context.Context, id string) error {
+	w.op()
+	s := w.sessions[id]
+	if s == nil {
+		return nil
+	}
+	if !w.stopSigned[s.order] {
+		w.fail("order %s was ended, but nobody signed a stop for it", s.order)
+	}
+	s.cutOff = wire.OrderStopped
+	return nil
+}
+
+// signStop signs a stop for an order as a signer of the machine, and encrypts it.
+func (w *world) signStop(machine, id string) wire.SealedStop {
+	stop := wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: machine, Audience: audience, SignedAt: wire.HashedTime{Time: w.now}}
+	text, err := stop.Text()
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.stopSigned[id] = w.stopSigned[id] || machine == thisMachine
+	return wire.SealedStop{Order: id, Sealed: w.signInBatch(text)}
+}
+
+// signInBatch signs a text together with another one, and encrypts it.
+func (w *world) signInBatch(text []byte) (sealed []byte) {
+	b, err := order.NewBatch([][]byte{[]byte("another text"), text})
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.signed[string(text)] = true
+	w.signed[string(b.Message())] = true
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Address.Recipient, b.Member(1), b.Message()})
+	return sealed
 }
 
 func (w *world) Idle() bool { return true }
@@ -165,6 +205,9 @@ func (w *world) sign(o *wire.Order) (sealed []byte) {
 	text, err := o.Text()
 	if err != nil {
 		w.Fatal(err)
+	}
+	if w.chance(50) {
+		return w.signInBatch(text)
 	}
 	w.signed[string(text)] = true
 	sealed, _ = json.Marshal(sealedOrder{o.Recipient, text, text})
@@ -195,8 +238,9 @@ func (w *world) boot() {
 			}
 			return ""
 		},
-		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(text, signature []byte) error {
-			if !w.signed[string(text)] || string(text) != string(signature) {
+		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(namespace string, text, signature []byte) error {
+			isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
+			if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
 				return refused(wire.OrderSignatureInvalid)
 			}
 			return nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,8 @@ import (
 
 const (
 	maxRunning = 4
+	// maxRepairs is how many orders with wire.Order.Repair can run in addition.
+	maxRepairs = 4
 	// maxClaims limits the number of claims after one check, in case the plane keeps sending orders that do
 	// not start.
 	maxClaims = 64
@@ -29,7 +30,11 @@ const (
 	// also caps the time between renewals of a running order's claim.
 	minAskAfter = time.Minute
 	maxAskAfter = time.Hour
-	never       = math.MaxInt64
+	// soonestAsk replaces minAskAfter for a plane that knows batches.
+	soonestAsk = wire.MinNextS * time.Second
+	// probesTake is how long after its start agentd does not report that the probes hold the orders.
+	probesTake = time.Minute
+	never      = math.MaxInt64
 	// maxLogged limits the number of messages in Runner.logged.
 	maxLogged = 1000
 )
@@ -55,11 +60,19 @@ type Sessions interface {
 	// if begin() returns nil. The error wraps ErrUnclear if the session may exist. After any other error,
 	// the session does not exist and never will.
 	Start(ctx context.Context, o *wire.Order, session string, begin func() error) error
-	// Look returns the state of a session: wire.SessionRunning, SessionExited with the exit code,
-	// SessionGone or SessionUnclear.
-	Look(session string) (state string, exit int)
+	Look(session string) Outcome
+	// Terminate makes the session's whole job end soon, also if agentd exits meanwhile. It can be repeated.
+	Terminate(ctx context.Context, session string) error
 	// Idle reports whether no session is running or starting.
 	Idle() bool
+}
+
+// Outcome is the state of an order's session.
+type Outcome struct {
+	State     string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
+	Exit      int
+	CutOff    string // "", or a code such as wire.OrderTimedOut
+	Survivors bool   // the session was cut off, and still runs because some processes cannot be ended
 }
 
 // ErrUnclear means that the session may or may not have been created.
@@ -75,7 +88,8 @@ type Runner struct {
 	Sessions Sessions
 	Dial     func() (Plane, error)
 	// Holds returns the code of a blocker that prevents orders from starting, or "" if orders can start.
-	// While the machine's clock may be wrong, Holds must return a code.
+	// While the machine's clock may be wrong, Holds must return a code. If several apply, it must prefer one
+	// for which wire.YieldsToRepair is false.
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
@@ -91,33 +105,41 @@ type Runner struct {
 	reached   atomic.Bool // the plane has accepted a check since the last failed request
 	announced atomic.Bool // the plane may have an order for this machine
 
-	mu       sync.Mutex
-	askAt    time.Time          // when to ask for orders even if the plane has announced none; zero means now
-	starting map[Name]start     // claimed orders that are not in the journal yet
-	answers  []answer           // reports about orders that did not start
-	renewAt  map[Name]time.Time // when to renew the claims of running orders
-	logged   map[string]string  // for each log message, the error that was logged last
+	mu            sync.Mutex
+	askAt         time.Time            // when to ask for orders even if the plane has announced none; zero means now
+	starting      map[Name]start       // claimed orders that are not in the journal yet
+	answers       []answer             // reports about orders that did not start
+	renewAt       map[Name]time.Time   // when to renew the claims of running orders
+	survivors     map[Name]bool        // the running orders that have survivors
+	stops         map[Name]pendingStop // verified stops that are not carried out yet
+	receipts      []wire.StopReceipt   // for the next claim
+	toldHolds     string               // wire.OrderClaim.Holds of the last claim
+	oldPlaneUntil time.Time            // until then, the plane is taken not to know wire.OrderClaim.Holds
+	steps         stepCount
+	logged        map[string]string // for each log message, the error that was logged last
 }
 
 // start is an order that is being started.
 type start struct {
 	workspaceDigest string
 	alone           bool
-	claim           int64 // see wire.OrderOffer
+	repair          bool
+	cancel          context.CancelCauseFunc // ends the preparation
+	claim           int64                   // see wire.OrderOffer
 	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of
 	// its session, because preparing a workspace can take long.
 	fetched time.Time
 }
 
-type answer struct {
-	id     string
-	report wire.OrderReport
-}
-
 func (r *Runner) init() {
 	r.once.Do(func() {
 		r.wake = make(chan struct{}, 1)
-		r.starting, r.renewAt, r.logged = map[Name]start{}, map[Name]time.Time{}, map[string]string{}
+		r.starting = map[Name]start{}
+		r.renewAt = map[Name]time.Time{}
+		r.survivors = map[Name]bool{}
+		r.stops = map[Name]pendingStop{}
+		r.logged = map[string]string{}
+		r.steps.changed = make(chan struct{})
 		if r.began.IsZero() {
 			r.began = time.Now()
 		}
@@ -141,6 +163,12 @@ func (r *Runner) Checked(announced bool) {
 // Pause suspends the runner's requests until the plane accepts another check (see Runner.Checked).
 func (r *Runner) Pause() { r.reached.Store(false) }
 
+// SessionEnded makes the runner look at its sessions now. It never blocks.
+func (r *Runner) SessionEnded() {
+	r.init()
+	r.poke()
+}
+
 func (r *Runner) poke() {
 	select {
 	case r.wake <- struct{}{}:
@@ -154,20 +182,34 @@ func (r *Runner) Run(ctx context.Context) {
 	r.init()
 	defer r.starts.Wait()
 	for ctx.Err() == nil {
-		var tick <-chan time.Time
-		if r.step(ctx) {
-			tick = time.After(lookEvery)
-		}
+		r.beginStep()
+		running := r.step(ctx)
+		r.finishStep()
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
-		case <-tick:
+		case <-r.nextStep(running):
 		}
 	}
 }
 
+// nextStep returns a channel that fires when the runner has something to do by itself, or nil if only a check or a
+// person can give it work.
+func (r *Runner) nextStep(running bool) <-chan time.Time {
+	if running {
+		return time.After(lookEvery)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if left := time.Until(r.askAt); left > 0 && left <= maxAskAfter {
+		return time.After(left)
+	}
+	return nil
+}
+
 // step runs one iteration of the runner's loop. It reports whether any order is still running.
 func (r *Runner) step(ctx context.Context) (running bool) {
+	r.obeyStops(ctx)
 	running = r.look()
 	if !r.due() {
 		return running
@@ -235,13 +277,16 @@ func (r *Runner) look() (running bool) {
 		if e.State != wire.OrderRunning {
 			continue
 		}
-		state, exit := r.Sessions.Look(e.Session)
-		switch {
-		case state == wire.SessionExited:
-			r.end(n, wire.OrderDone, &exit)
-		case state == wire.SessionGone && time.Since(r.began) >= lostAfter:
-			r.end(n, wire.OrderInterrupted, nil)
+		switch o := r.Sessions.Look(e.Session); {
+		case o.State == wire.SessionExited:
+			if o.CutOff != "" && o.Exit == 0 {
+				o.Exit = wire.ExitCutOff // programs that do not know the code must not see a success
+			}
+			r.end(n, wire.OrderDone, &o.Exit, o.CutOff)
+		case o.State == wire.SessionGone && time.Since(r.began) >= lostAfter:
+			r.end(n, wire.OrderInterrupted, nil, "")
 		default:
+			r.noteSurvivors(n, o.Survivors)
 			running = true
 		}
 	}
@@ -261,11 +306,22 @@ func (r *Runner) orders() map[Name]Entry {
 	return all
 }
 
-func (r *Runner) end(n Name, state string, exit *int) {
-	r.Journal.End(n, state, exit) // if this cannot write the journal, look() writes it later
+// noteSurvivors makes the runner report a running order again when it gets survivors.
+func (r *Runner) noteSurvivors(n Name, survivors bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if survivors && !r.survivors[n] {
+		r.survivors[n] = true
+		delete(r.renewAt, n)
+	}
+}
+
+func (r *Runner) end(n Name, state string, exit *int, cutOff string) {
+	r.Journal.End(n, state, exit, cutOff) // if this cannot write the journal, look() writes it later
 	r.Log.Info("an order ended", "order", n.ID, "state", state)
 	r.mu.Lock()
 	delete(r.renewAt, n)
+	delete(r.survivors, n)
 	r.mu.Unlock()
 	r.announced.Store(true) // another order may have been waiting for this one to finish
 }
@@ -288,73 +344,6 @@ func (r *Runner) due() bool {
 		}
 	}
 	return false
-}
-
-// `own` filters the result of r.orders() to the current machine ID. If the machine was deleted and admitted
-// again, the journal also has orders for its former ID, which the plane no longer knows.
-func (r *Runner) own() map[Name]Entry {
-	all, machine := r.orders(), r.Gate.Machine()
-	maps.DeleteFunc(all, func(n Name, _ Entry) bool { return n.Machine != machine })
-	return all
-}
-
-func (r *Runner) mustRenew(n Name) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return !time.Now().Before(r.renewAt[n])
-}
-
-// report sends the pending order status reports to the plane.
-func (r *Runner) report(ctx context.Context, p Plane) error {
-	r.mu.Lock()
-	answers := r.answers
-	r.answers = nil // if a report is lost, the plane hands the order out again
-	r.mu.Unlock()
-	for _, a := range answers {
-		if _, err := p.ReportOrder(ctx, a.id, a.report); err != nil && !rejected(err) {
-			return err
-		}
-	}
-	for n, e := range r.own() {
-		var err error
-		if e.State == wire.OrderRunning {
-			err = r.reportRunning(ctx, p, n)
-		} else if _, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: e.State, Exit: e.Exit}); err == nil || rejected(err) {
-			r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
-			err = nil
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// reportRunning reports the start of an order, or renews its claim.
-func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
-	if !r.mustRenew(n) {
-		return nil
-	}
-	r.mu.Lock()
-	_, told := r.renewAt[n]
-	r.mu.Unlock()
-	var lease *wire.OrderLease
-	var err error
-	if told {
-		lease, err = p.RenewOrder(ctx, n.ID)
-	} else {
-		lease, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
-	}
-	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
-	if err == nil && lease.LeaseS > 0 {
-		after = within(lease.LeaseS/3, lookEvery, maxAskAfter)
-	} else if err != nil && !rejected(err) {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.renewAt[n] = time.Now().Add(after)
-	return nil
 }
 
 func within(seconds float64, least, most time.Duration) time.Duration {

@@ -1,9 +1,11 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -18,6 +20,9 @@ type recorder struct {
 	queue []wire.OrderOffer
 	said  []string
 	fails bool
+	// If "batches" is true, the plane knows batches. It then records what holds the orders, the receipts and the codes.
+	batches bool
+	nextS   float64
 }
 
 func (p *recorder) Close() {}
@@ -46,12 +51,18 @@ func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Order
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.batches && c.Holds != "" {
+		p.said = append(p.said, "holds "+c.Holds)
+	}
+	for _, receipt := range c.Stopped {
+		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.Order+" "+receipt.Refused))
+	}
 	if len(p.queue) == 0 {
-		return &wire.OrderOffer{NextS: 900}, nil
+		return &wire.OrderOffer{NextS: cmp.Or(p.nextS, 900), Batches: p.batches}, nil
 	}
 	offer := p.queue[0]
 	p.queue = p.queue[1:]
-	offer.More = len(p.queue) > 0
+	offer.More, offer.Batches = len(p.queue) > 0, p.batches
 	return &offer, nil
 }
 
@@ -60,7 +71,14 @@ func (p *recorder) RenewOrder(_ context.Context, id string) (*wire.OrderLease, e
 }
 
 func (p *recorder) ReportOrder(_ context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
-	return &wire.OrderLease{LeaseS: 300}, p.note("%s %s", id, r.State)
+	text := id + " " + r.State
+	if p.batches && r.Code != "" {
+		text += " " + r.Code
+	}
+	if p.batches && r.Exit != nil {
+		text += fmt.Sprint(" ", *r.Exit)
+	}
+	return &wire.OrderLease{LeaseS: 300}, p.note("%s", text)
 }
 
 // running starts a Runner. The caller must be in a synctest bubble. The returned function hands(ID…) adds new orders

@@ -135,7 +135,7 @@ var person = machine.By{Actor: "person:dana", Person: "dana"}
 
 func newWorld(t testing.TB, seed uint64) *world {
 	return &world{TB: t, rng: rand.New(rand.NewPCG(seed, 0)), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
-		sessions: map[string]*session{}, runs: map[run]int{}, signed: map[string]bool{}}
+		sessions: map[string]*session{}, runs: map[run]int{}, signed: map[string]bool{}, stopSigned: map[string]bool{}}
 }
 
 // Each random run loses requests and answers, crashes agentd between any two operations, fills the disk and sets the
@@ -211,6 +211,7 @@ func (p *honestPlane) agree() {
 type hostilePlane struct {
 	*world
 	sealed []wire.OrderOffer
+	stops  []wire.SealedStop
 }
 
 func (p *hostilePlane) Close()        {}
@@ -231,7 +232,11 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 		s.For = p.r.Gate.Address.Recipient
 		offer.Sealed, _ = json.Marshal(s)
 	}
-	offer.More = true
+	offer.More, offer.Batches = true, true
+	if len(p.stops) > 0 && p.chance(20) { // send a stop or an order as the stop of any order
+		sealed := [][]byte{p.stops[p.rng.IntN(len(p.stops))].Sealed, offer.Sealed}[p.rng.IntN(2)]
+		offer.Stops = []wire.SealedStop{{Order: p.sealed[p.rng.IntN(len(p.sealed))].ID, Sealed: sealed}}
+	}
 	return &offer, nil
 }
 
@@ -257,6 +262,8 @@ func (p *hostilePlane) collect() {
 		sealed, _ = json.Marshal(sealedOrder{o.Recipient, text, text})
 	case 2:
 		o.Replaces = "nightly"
+	case 3:
+		p.stops = append(p.stops, p.signStop([]string{thisMachine, otherMachine}[p.rng.IntN(2)], o.ID))
 	}
 	if sealed == nil {
 		sealed = p.sign(o)

@@ -1,0 +1,229 @@
+package order
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// bench is a runner with a plane that knows batches. It exists only in a synctest bubble.
+type bench struct {
+	*world
+	plane *recorder
+}
+
+func onBench(t *testing.T, test func(b bench)) {
+	synctest.Test(t, func(t *testing.T) {
+		w, p, _ := running(t)
+		p.batches = true
+		synctest.Wait()
+		test(bench{w, p})
+	})
+}
+
+// offer lets the plane answer the next claim with this offer. It returns the requests that follow.
+func (b bench) offer(offer wire.OrderOffer) []string {
+	b.plane.queue = append(b.plane.queue, offer)
+	b.r.Checked(true)
+	synctest.Wait()
+	return b.plane.take()
+}
+
+// hand offers an order, after change() has set its options.
+func (b bench) hand(id string, change func(*wire.Order)) []string {
+	o := b.newOrder(id, time.Hour)
+	change(o)
+	text, err := o.Text()
+	if err != nil {
+		b.Fatal(err)
+	}
+	return b.offer(wire.OrderOffer{ID: id, Sealed: b.signInBatch(text)})
+}
+
+func (b bench) stop(s wire.SealedStop) []string {
+	return b.offer(wire.OrderOffer{Stops: []wire.SealedStop{s}})
+}
+
+func (b bench) sessionOf(id string) *session {
+	for _, s := range b.sessions {
+		if s.order == id {
+			return s
+		}
+	}
+	return nil
+}
+
+// settle lets the runner notice what has happened to its sessions.
+func (b bench) settle() []string {
+	b.r.SessionEnded()
+	synctest.Wait()
+	return b.plane.take()
+}
+
+func (b bench) expect(said []string, want ...string) {
+	b.Helper()
+	for _, request := range want {
+		if !slices.Contains(said, request) {
+			b.Errorf("no request %q in %q", request, said)
+		}
+	}
+}
+
+func ordinary(*wire.Order) {}
+func alone(o *wire.Order)  { o.Alone = true }
+func repair(o *wire.Order) { o.Repair = true }
+func inTurn(o *wire.Order) { o.InTurn = true }
+
+func TestRepairStartsBesideHungOrders(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.hand("hung", alone)
+		b.expect(b.hand("next", ordinary), "holds order_alone", "next waiting order_alone")
+		b.expect(b.hand("fix", repair), "fix running")
+	})
+	onBench(t, func(b bench) {
+		for _, id := range []string{"a", "b", "c", "d"} {
+			b.hand(id, ordinary)
+		}
+		b.expect(b.hand("next", ordinary), "holds busy", "next waiting busy")
+		b.expect(b.hand("fix", repair), "fix running")
+	})
+}
+
+func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
+	for code, starts := range map[string]bool{"disk_floor": true, "memory_floor": true, "groups_changed": true,
+		"clock_skew": false, wire.CodeDraining: false, wire.OrderShuttingDown: false} {
+		onBench(t, func(b bench) {
+			b.r.Holds = func() string { return code }
+			b.expect(b.hand("fix", repair), "holds "+code)
+			if started := b.sessionOf("fix") != nil; started != starts {
+				t.Errorf("%s: started is %t", code, started)
+			}
+		})
+	}
+}
+
+func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
+	onBench(t, func(b bench) {
+		code := "disk_floor"
+		b.r.Holds = func() string { return code }
+		b.offer(wire.OrderOffer{})
+		if said := b.settle(); said != nil {
+			t.Errorf("nothing has changed, but it sends %q", said)
+		}
+		code = ""
+		b.expect(b.settle(), "claim have 0")
+	})
+}
+
+func TestBlockedMachineAsksOldPlaneOnce(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.plane.batches = false
+		b.r.Holds = func() string { return "disk_floor" }
+		b.expect(b.hand("a", ordinary), "a waiting")
+		if said := b.hand("a", ordinary); said != nil {
+			t.Errorf("it sends %q", said)
+		}
+	})
+}
+
+func TestOrderWaitsForItsTurnAndItsTime(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.expect(b.hand("later", func(o *wire.Order) { o.NotBefore.Time = b.now.Add(time.Minute) }), "later waiting not_before")
+		b.expect(b.hand("monday", inTurn), "monday running")
+		b.expect(b.hand("tuesday", inTurn), "tuesday waiting earlier_order")
+	})
+}
+
+func TestStoppedOrderIsNoSuccess(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.hand("a", alone)
+		b.expect(b.stop(b.signStop(thisMachine, "a")), "receipt a")
+		s := b.sessionOf("a")
+		s.survivors = true
+		b.expect(b.settle(), "a running survivors")
+		s.state = wire.SessionExited // with exit code 0
+		b.expect(b.settle(), "a done stopped 143")
+	})
+}
+
+func TestStopNeedsSignatureForThisOrder(t *testing.T) { // R37
+	onBench(t, func(b bench) {
+		b.hand("a", ordinary)
+		b.expect(b.stop(b.signStop(otherMachine, "a")), "receipt a wrong_machine")
+		b.expect(b.stop(wire.SealedStop{Order: "a", Sealed: b.signStop(thisMachine, "b").Sealed}), "receipt a order_unreadable")
+		b.now = b.now.Add(-40 * 24 * time.Hour)
+		old := b.signStop(thisMachine, "a")
+		b.now = b.now.Add(40 * 24 * time.Hour)
+		b.expect(b.stop(old), "receipt a expired")
+		unsigned := b.signStop(thisMachine, "a")
+		clear(b.signed)
+		b.expect(b.stop(unsigned), "receipt a signature_invalid")
+		if b.sessionOf("a").cutOff != "" {
+			t.Error("the order was ended")
+		}
+	})
+}
+
+func TestOrderThatWasStoppedFirstNeverStarts(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
+		b.expect(b.hand("a", ordinary), "a refused stopped")
+		j, _, err := Open(b.world)
+		if err != nil || j.Check(b.newOrder("a", time.Hour), b.now) != errKnown || b.sessionOf("a") != nil {
+			t.Errorf("the order can start after a restart (%v)", err)
+		}
+	})
+}
+
+// hangingStart prepares a session until the context ends.
+type hangingStart struct{ *world }
+
+func (hangingStart) Start(ctx context.Context, _ *wire.Order, _ string, _ func() error) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestStopEndsPreparation(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.starts.Go
+		b.hand("a", ordinary)
+		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
+	})
+}
+
+func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.plane.nextS = 0.001
+		b.r.Checked(true)
+		time.Sleep(9 * time.Second)
+		synctest.Wait()
+		if said := b.plane.take(); len(said) != 5 {
+			t.Errorf("want a claim every two seconds, got %q", said)
+		}
+		b.plane.nextS = 900
+		time.Sleep(24 * time.Hour)
+		synctest.Wait()
+		if said := b.plane.take(); len(said) != 1 {
+			t.Errorf("an idle machine sends %q", said)
+		}
+	})
+}
+
+func TestPickUpReturnsSessionOfOrder(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.r.Checked(false)
+		synctest.Wait()
+		b.plane.queue = []wire.OrderOffer{{ID: "a", Sealed: b.sign(b.newOrder("a", time.Hour))}}
+		began := time.Now()
+		session := b.r.PickUp(context.Background(), "a")
+		missing := b.r.PickUp(context.Background(), "b")
+		synctest.Wait()
+		if b.sessions[session] == nil || missing != "" || time.Since(began) != 0 {
+			t.Errorf("sessions %q and %q after %v", session, missing, time.Since(began))
+		}
+	})
+}

@@ -1,0 +1,51 @@
+package order
+
+import "context"
+
+// stepCount counts the iterations of the runner's loop.
+type stepCount struct {
+	begun, finished uint64
+	changed         chan struct{} // closed and replaced when a step has finished
+}
+
+func (r *Runner) beginStep() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.steps.begun++
+}
+
+func (r *Runner) finishStep() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.steps.finished++
+	close(r.steps.changed)
+	r.steps.changed = make(chan struct{})
+}
+
+// PickUp makes the runner ask the plane for orders now, and returns the session of the order `id`. It returns "" if
+// that order does not start now, or if the context ends first. If id is "", it does not wait.
+func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
+	r.init()
+	r.announced.Store(true)
+	r.mu.Lock()
+	before := r.steps.begun // only a later step is certain to see the announcement
+	r.mu.Unlock()
+	r.poke()
+	n := Name{r.Gate.Machine(), id}
+	for id != "" {
+		r.mu.Lock()
+		_, starts := r.starting[n]
+		e, known := r.Journal.Lookup(n)
+		steps := r.steps
+		r.mu.Unlock()
+		if !starts && (known || steps.finished > before) {
+			return e.Session
+		}
+		select {
+		case <-steps.changed:
+		case <-ctx.Done():
+			return ""
+		}
+	}
+	return ""
+}

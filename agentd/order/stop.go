@@ -1,0 +1,107 @@
+package order
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"maps"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// pendingStop is a verified stop, and the receipt that the plane gets when the stop is carried out.
+type pendingStop struct {
+	*wire.OrderStop
+	receipt wire.StopReceipt
+}
+
+// errStopped ends the preparation of an order that a person has stopped.
+var errStopped = errors.New("a person has stopped the order")
+
+// takeStops verifies the stops of an offer, and carries out as many as it can.
+func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
+	for _, sealed := range stops[:min(len(stops), wire.MaxStops)] {
+		if !wire.IsOrderID(sealed.Order) {
+			continue
+		}
+		digest := sha256.Sum256(sealed.Sealed)
+		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
+		stop, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
+		if why, isRefused := errors.AsType[*NotStarted](err); isRefused {
+			r.warn("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
+			receipt.Refused = why.Code
+			r.acknowledge(receipt)
+			continue
+		}
+		r.mu.Lock()
+		if len(r.stops) < maxRunning+maxRepairs+wire.MaxStops {
+			r.stops[Name{stop.Machine, stop.Order}] = pendingStop{stop, receipt}
+		}
+		r.mu.Unlock()
+	}
+	r.obeyStops(ctx)
+}
+
+// obeyStops carries out the pending stops. The stop of an order that is being started stays pending until the start has
+// succeeded or failed. A stop that fails gets no receipt, so the plane sends it again.
+func (r *Runner) obeyStops(ctx context.Context) {
+	r.mu.Lock()
+	ready := maps.Clone(r.stops)
+	for n := range r.stops {
+		if s, starts := r.starting[n]; starts {
+			s.cancel(errStopped)
+			delete(ready, n)
+		} else {
+			delete(r.stops, n)
+		}
+	}
+	r.mu.Unlock()
+	for n, stop := range ready {
+		var err error
+		stop.receipt.Refused, err = r.obey(ctx, n, stop.OrderStop)
+		r.warn("cannot stop order "+n.ID, err)
+		if err == nil {
+			r.acknowledge(stop.receipt)
+		}
+	}
+}
+
+// obey ends an order that runs, or forbids one that has not started. It returns a code if the stop does not apply.
+func (r *Runner) obey(ctx context.Context, n Name, stop *wire.OrderStop) (refusal string, err error) {
+	e, known := r.Journal.Lookup(n)
+	switch {
+	case known && e.State == wire.OrderRunning && !stop.Covers(e.SignedAt.Time):
+		return wire.OrderExpiredCode, nil
+	case known && e.State == wire.OrderRunning:
+		r.Log.Info("a person has stopped an order", "order", n.ID)
+		return "", r.Sessions.Terminate(ctx, e.Session)
+	case known && e.State != wire.OrderRefused:
+		r.reportAgain(n) // the plane seems to have missed the end
+		return "", nil
+	case stop.SignedAt.After(r.Now().Add(wire.MaxOrderAhead)): // the journal would keep it for too long
+		return wire.OrderSignedAhead, nil
+	case !stop.Covers(r.Now().Add(-wire.MaxOrderLife)): // every order that it covers has expired
+		return wire.OrderExpiredCode, nil
+	}
+	return "", r.Journal.Forbid(stop)
+}
+
+// acknowledge makes the runner send the receipt with a claim of its own.
+func (r *Runner) acknowledge(receipt wire.StopReceipt) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.receipts) < wire.MaxStops { // without a receipt, the plane sends the stop again
+		r.receipts = append(r.receipts, receipt)
+	}
+	r.announced.Store(true)
+}
+
+// takeReceipts returns the receipts for a claim. If that claim is lost, the plane sends the stops again.
+func (r *Runner) takeReceipts() []wire.StopReceipt {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	receipts := r.receipts
+	r.receipts = nil
+	return receipts
+}
