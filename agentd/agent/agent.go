@@ -364,7 +364,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.capacity.Init()
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
-		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted}
+		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()

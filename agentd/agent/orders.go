@@ -1,19 +1,16 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"math"
 	"path/filepath"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/artifact"
 	address "fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
@@ -120,120 +117,51 @@ func (a *Agent) orderRecipient() string {
 	return ""
 }
 
-// holdsOrders returns the code of a blocker that prevents orders from starting, or "" if orders can
-// start.
+// holdsOrders returns the code of a blocker that prevents orders from starting, or "" if orders can start. It prefers
+// a blocker that holds repair orders too.
 func (a *Agent) holdsOrders() string {
 	if a.draining.Load() {
 		return wire.CodeDraining
-	}
-	if a.AwaitsGroups(context.Background(), false) {
-		return "groups_changed"
 	}
 	// Compare the clocks here, because the probes can take minutes to report a wrong clock.
 	if off := a.loop.Load().Offset(); off == nil || off.Abs() >= clockMatters {
 		return "clock_skew"
 	}
+	holds := ""
 	blockers, probed := a.probes.Blockers()
 	if !probed {
-		return "not_probed"
+		holds = wire.OrderNotProbed
 	}
 	for _, b := range blockers {
-		if b.Severity == wire.SeverityBlock && wire.HoldsOrders(b.Code) {
+		if b.Severity != wire.SeverityBlock || !wire.HoldsOrders(b.Code) {
+			continue
+		}
+		if !wire.YieldsToRepair(b.Code) {
 			return b.Code
 		}
+		holds = cmp.Or(holds, b.Code)
 	}
-	return ""
+	if a.AwaitsGroups(context.Background(), false) {
+		return "groups_changed"
+	}
+	return holds
 }
 
-// orderSessions runs orders as sessions. It implements order.Sessions.
-type orderSessions struct {
-	sessions   *session.Manager
-	workspaces *workspace.Manager
-	data       string // the data directory
+// PickUpOrders implements api.Agent.
+func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
+	r := a.orders.Load()
+	if r == nil {
+		return ""
+	}
+	return r.PickUp(ctx, id)
 }
 
-// Start implements order.Sessions.
-func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
-	kept, unusable := login.Kept(s.data)
-	if unusable != nil {
-		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
+// orderEnded tells the runner that the session of an order has ended. It does not block.
+func (a *Agent) orderEnded() {
+	if r := a.orders.Load(); r != nil {
+		r.SessionEnded()
 	}
-	ctx = login.With(ctx, kept)
-	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
-	for _, arg := range o.Argv {
-		req.Argv = append(req.Argv, string(arg))
-	}
-	for k, v := range o.Env {
-		req.Env[k] = string(v)
-	}
-	if o.Workspace != "" {
-		ws, leave, err := s.workspaces.Enter(ctx, o.Workspace, req.Env, func() bool { return false })
-		switch {
-		case ctx.Err() != nil: // agentd is stopping, and Enter has ended the workspace's prepare script
-			if err == nil {
-				leave()
-			}
-			return ctx.Err()
-		case err != nil:
-			return notStarted(s.explainConflict(o.Workspace, err))
-		}
-		defer leave()
-		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
-	}
-	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
-	err := s.sessions.CreateForOrder(ctx, req, session.Order{ID: o.ID, Input: o.Input, Timeout: timeout, Alone: o.Alone, Begin: begin})
-	return notStarted(err)
 }
-
-// explainConflict replaces a conflict error from workspace.Manager.Enter with a more specific error: either the
-// workspace is being removed, or a checkout has the wrong origin. The two cases need separate error codes,
-// because the plane never sees the message.
-func (s *orderSessions) explainConflict(name string, err error) error {
-	var refusal *wire.Refusal
-	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
-		return err
-	}
-	ws, err := s.workspaces.Get(name)
-	switch {
-	case err != nil:
-		return err
-	case ws.Removing:
-		return wire.Refuse(wire.CodeWorkspaceMissing, "%s", refusal)
-	}
-	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
-}
-
-// notStarted translates a workspace or session error into one that package order understands.
-func notStarted(err error) error {
-	var ws *wire.Refusal
-	var request *session.RequestError
-	var alone *session.AloneError
-	waits := func(code string) error { return &order.NotStarted{State: wire.OrderWaiting, Code: code} }
-	switch {
-	case errors.Is(err, session.ErrUnclear):
-		return errors.Join(order.ErrUnclear, err)
-	case errors.As(err, &request):
-		return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeBadRequest}
-	case errors.As(err, &alone):
-		return waits(wire.CodeOrderAlone)
-	case errors.Is(err, session.ErrTooMany):
-		return waits(wire.CodeBusy)
-	case wire.DiskFull(err):
-		return waits(wire.CodeDiskFull)
-	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
-		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
-	}
-	return err
-}
-
-// Look implements order.Sessions.
-func (s *orderSessions) Look(id string) (state string, exit int) {
-	o := s.sessions.Outcome(id)
-	return o.State, o.Exit
-}
-
-// Idle implements order.Sessions.
-func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }
 
 // existing wraps the journal file for commands other than `agentd run`. These commands may create a missing journal,
 // but only `agentd run` may replace a damaged one, at startup.

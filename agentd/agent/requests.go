@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/wire/logtext"
 )
 
-// answeredKinds lists the kinds of plane request that this agent supports. Every check sends the list in
+// answeredKinds lists the kinds of plane request and the features that this agent supports. Every check sends the list in
 // wire.CheckBody.Answers.
-var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe}
+var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches}
 
 // answerer handles one kind of request from the plane (R16).
 //

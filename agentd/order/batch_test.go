@@ -95,7 +95,7 @@ func TestRepairStartsBesideHungOrders(t *testing.T) {
 
 func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
 	for code, starts := range map[string]bool{"disk_floor": true, "memory_floor": true, "groups_changed": true,
-		"clock_skew": false, wire.CodeDraining: false, wire.OrderShuttingDown: false} {
+		"clock_skew": false, wire.CodeDraining: false} {
 		onBench(t, func(b bench) {
 			b.r.Holds = func() string { return code }
 			b.expect(b.hand("fix", repair), "holds "+code)

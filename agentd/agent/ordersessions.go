@@ -1,0 +1,119 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shutdown"
+	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/wire"
+)
+
+// orderSessions runs orders as sessions. It implements order.Sessions.
+type orderSessions struct {
+	sessions   *session.Manager
+	workspaces *workspace.Manager
+	data       string // the data directory
+}
+
+// Start implements order.Sessions.
+func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	kept, unusable := login.Kept(s.data)
+	if unusable != nil {
+		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
+	}
+	ctx = login.With(ctx, kept)
+	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
+	for _, arg := range o.Argv {
+		req.Argv = append(req.Argv, string(arg))
+	}
+	for k, v := range o.Env {
+		req.Env[k] = string(v)
+	}
+	if o.Workspace != "" {
+		ws, leave, err := s.workspaces.Enter(ctx, o.Workspace, req.Env, func() bool { return false })
+		switch {
+		case ctx.Err() != nil: // agentd is stopping, and Enter has ended the workspace's prepare script
+			if err == nil {
+				leave()
+			}
+			return ctx.Err()
+		case err != nil:
+			return notStarted(s.explainConflict(o.Workspace, err))
+		}
+		defer leave()
+		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
+	}
+	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
+	// Ask only here and not before each claim, because the question starts programs.
+	if shutdown.Pending(time.Now()) {
+		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
+	}
+	err := s.sessions.CreateForOrder(ctx, req, session.Order{
+		ID:      o.ID,
+		Input:   o.Input,
+		Script:  o.Script,
+		Timeout: timeout,
+		Alone:   o.Alone,
+		Repair:  o.Repair,
+		Begin:   begin,
+	})
+	return notStarted(err)
+}
+
+// explainConflict replaces a conflict error from workspace.Manager.Enter with a more specific error: either the
+// workspace is being removed, or a checkout has the wrong origin. The two cases need separate error codes,
+// because the plane never sees the message.
+func (s *orderSessions) explainConflict(name string, err error) error {
+	var refusal *wire.Refusal
+	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
+		return err
+	}
+	ws, err := s.workspaces.Get(name)
+	switch {
+	case err != nil:
+		return err
+	case ws.Removing:
+		return wire.Refuse(wire.CodeWorkspaceMissing, "%s", refusal)
+	}
+	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
+}
+
+// notStarted translates a workspace or session error into one that package order understands.
+func notStarted(err error) error {
+	var ws *wire.Refusal
+	var request *session.RequestError
+	var alone *session.AloneError
+	waits := func(code string) error { return &order.NotStarted{State: wire.OrderWaiting, Code: code} }
+	switch {
+	case errors.Is(err, session.ErrUnclear):
+		return errors.Join(order.ErrUnclear, err)
+	case errors.As(err, &request):
+		return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeBadRequest}
+	case errors.As(err, &alone):
+		return waits(wire.CodeOrderAlone)
+	case errors.Is(err, session.ErrTooMany):
+		return waits(wire.CodeBusy)
+	case wire.DiskFull(err):
+		return waits(wire.CodeDiskFull)
+	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
+		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
+	}
+	return err
+}
+
+// Look implements order.Sessions.
+func (s *orderSessions) Look(id string) order.Outcome { return order.Outcome(s.sessions.Outcome(id)) }
+
+// Terminate implements order.Sessions.
+func (s *orderSessions) Terminate(ctx context.Context, id string) error {
+	return s.sessions.Terminate(ctx, id)
+}
+
+// Idle implements order.Sessions.
+func (s *orderSessions) Idle() bool { return s.sessions.Idle() && s.workspaces.Held() == 0 }
