@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
@@ -57,10 +58,7 @@ func Values(ctx context.Context, c *command.Call, s command.Slot) (found []comma
 
 // hasMachines reports whether the command line already names machines, by an argument or by a selector.
 func hasMachines(c *command.Call) bool {
-	var selectors []string
-	var all bool
-	c.Bind(command.Flags{command.Strings(&selectors, "selector", ""), command.Bool(&all, "all", "")})
-	return len(c.Args) > 0 || len(selectors) > 0 || all
+	return len(c.Args) > 0 || c.FirstGiven(fanout.Selectors()) != ""
 }
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.

@@ -56,8 +56,9 @@ const (
 func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
-	var workspace string
-	c.Bind(command.Flags{command.String(&workspace, "workspace", "", "")})
+	var place reach.Place
+	c.Bind(place.Flags())
+	workspace := place.Workspace
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if workspace != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
 			w, err := a.Workspace(ctx, workspace)
