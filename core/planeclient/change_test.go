@@ -48,7 +48,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		for _, change := range []func() error{
 			func() error { _, err := c.AddKey(t.Context(), "dana", "<k>"); return err },
 			func() error { _, err := c.RemoveKey(t.Context(), "dana", "SHA256:a/b+c"); return err },
-			func() error { return c.DeleteToken(t.Context(), "ci") },
+			func() error { _, err := c.DeleteToken(t.Context(), "ci"); return err },
 		} {
 			if err := change(); err != nil {
 				t.Errorf("%s: %v", code, err)

@@ -18,6 +18,6 @@ func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
 }
 
 // DeleteToken deletes an automation token.
-func (c *Client) DeleteToken(ctx context.Context, name string) error {
-	return c.change(ctx, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil, nil)
+func (c *Client) DeleteToken(ctx context.Context, name string) (wire.TokenDeleted, error) {
+	return askChange[wire.TokenDeleted](ctx, c, "DELETE", wire.PathTokens+"/"+url.PathEscape(name), nil)
 }

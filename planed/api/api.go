@@ -243,23 +243,31 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		return err
 	}
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
-	// Name resolution is exempt too, because it is read-only.
-	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve {
+	// Two POST requests are exempt too, because they are read-only.
+	if rt.Method != http.MethodGet && rt.Path != wire.PathLogout && rt.Path != wire.PathResolve && rt.Path != wire.PathOrderSupport {
 		from := accounts(c.with, c.who)
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
 			from = admissionAccounts(c.with, c.who)
 		}
 		changes := price(c.body)
-		if rt.Path == wire.PathOrders {
+		if rt.Path == wire.PathOrders || rt.Path == wire.PathBatches || rt.Path == wire.PathOrderStops {
 			// Charge an order as a single change, whatever its size. Its encrypted text is not written to the
-			// audit log, and package order already limits the size.
+			// audit log, and package order already limits the size. The handlers charge for further orders.
 			changes = 1
 		}
-		if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
-			return &limitedError{wait, "this login session, key, token or person has made too many changes"}
+		if err := a.charge(changes, from); err != nil {
+			return err
 		}
 	}
 	return rt.handle(a, c)
+}
+
+// charge takes credit for changes from a person's quota.
+func (a *API) charge(changes int, from []account) error {
+	if wait := a.quota.take(changes, a.Store.CountMachines(), from); wait > 0 {
+		return &limitedError{wait, "this login session, key, token or person has made too many changes"}
+	}
+	return nil
 }
 
 // Admitting charges one enrollment approval or denial to a browser session's quota. If the quota is exhausted,

@@ -84,7 +84,12 @@ func newMetrics(st store.Store, p machine.Policy, now func() time.Time) *metrics
 	m.ahead, m.behind = skew.WithLabelValues("ahead"), skew.WithLabelValues("behind")
 	orders := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_orders_total", Help: "Orders that were submitted and claimed, and the states that machines reported."}, []string{"event"})
-	m.orders = orderCounters{orders, orders.WithLabelValues("submitted"), orders.WithLabelValues("claimed")}
+	m.orders = orderCounters{vec: orders, submitted: orders.WithLabelValues("submitted"), claimed: orders.WithLabelValues("claimed")}
+	m.orders.stops = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "fleet_order_stops_total", Help: "Requests to end a running order that the plane has accepted for a machine."})
+	m.orders.emptyClaims = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "fleet_order_empty_claims_total", Help: "Claims that got neither an order nor a stop, for example because a batch held the order back."})
+	m.registry.MustRegister(m.orders.stops, m.orders.emptyClaims)
 	for _, state := range []string{wire.OrderWaiting, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted} {
 		orders.WithLabelValues(state)
 	}
@@ -152,6 +157,7 @@ func (c *stats) Collect(ch chan<- prometheus.Metric) {
 type orderCounters struct {
 	vec                *prometheus.CounterVec
 	submitted, claimed prometheus.Counter
+	stops, emptyClaims prometheus.Counter
 }
 
 func (c orderCounters) reported(state string) { c.vec.WithLabelValues(state).Inc() }

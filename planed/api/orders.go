@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -36,6 +37,10 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+	case s.Repair && (s.Alone || s.InTurn):
+		return bad("an order that repairs cannot wait for other orders")
+	case !s.NotBefore.IsZero() && (s.NotBefore.Unix() < 0 || !s.NotBefore.Before(s.ExpiresAt.Time)):
+		return bad(`"not_before" must be between 1970 and the expiry of the order`)
 	case !now.Before(s.ExpiresAt.Time):
 		return bad("the order has expired: it is valid until %s, and the plane's clock says %s", s.ExpiresAt, wire.Time{Time: now})
 	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // allow an extra hour in case the submitter's clock is fast
@@ -47,6 +52,9 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 // submitOrder handles POST /v1/orders. The plane accepts orders from every person for every machine,
 // because the machine itself decides whose signatures it accepts (R37).
 func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
+	if s.InTurn || s.Repair || !s.NotBefore.IsZero() {
+		return bad(`only %s accepts "in_turn", "repair" and "not_before"`, wire.PathBatches)
+	}
 	now := a.Now()
 	if err := checkSubmission(&s, now); err != nil {
 		return err
@@ -62,58 +70,79 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 }
 
 func (a *API) showOrder(c *call, o *order.Order) error {
-	v, err := a.orderViewer(c)(o)
-	v.Schema = wire.SchemaOrder
-	return c.answerOr(v, err)
+	views, err := a.orderViews(c, []*order.Order{o})
+	if err != nil {
+		return err
+	}
+	views[0].Schema = wire.SchemaOrder
+	return c.answer(views[0])
 }
 
-// orderViewer returns a function that converts orders to their wire form. The function caches machines, so it
-// reads each one from the store only once.
-func (a *API) orderViewer(c *call) func(*order.Order) (wire.OrderRecord, error) {
-	type known struct {
-		m    *wire.Machine // nil if the machine was deleted
-		name string
+// orderViews converts orders to their wire form. It reads all their machines at once.
+func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, error) {
+	ids := make([]string, len(orders))
+	for i, o := range orders {
+		ids[i] = o.Machine
 	}
-	machines := map[string]known{}
+	slices.Sort(ids)
+	rows, err := a.Store.MachinesByID(c.ctx(), slices.Compact(ids))
+	if err != nil {
+		return nil, err
+	}
 	now, opened := a.Now(), a.Store.Epoch().Opened
-	return func(o *order.Order) (wire.OrderRecord, error) {
-		k, ok := machines[o.Machine]
-		if !ok {
-			r, err := a.Store.Machine(c.ctx(), o.Machine)
-			var gone *store.GoneError
-			switch {
-			case err == nil:
-				m := a.view(r)
-				k = known{&m, m.Name}
-			case errors.As(err, &gone):
-				k.name = gone.Deleted.Name
-			case !errors.Is(err, store.ErrNotFound):
-				return wire.OrderRecord{}, err
-			}
-			machines[o.Machine] = k
+	views := make([]wire.OrderRecord, len(orders))
+	for i, o := range orders {
+		switch r := rows[o.Machine]; {
+		case r == nil:
+			views[i] = o.View(nil, "", now, opened)
+		case r.Deleted != nil:
+			views[i] = o.View(nil, r.Gone().Name, now, opened)
+		default:
+			m := a.view(r)
+			views[i] = o.View(&m, m.Name, now, opened)
 		}
-		return o.View(k.m, k.name, now, opened), nil
 	}
+	return views, nil
 }
 
 // ordersPage is the maximum number of orders in one answer.
 const ordersPage = 500
 
-func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
-	f := store.OrderFilter{Limit: ordersPage}
-	var since, after string
-	fields := map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter, "since": &since, "after": &after}
+// bindQuery stores each query parameter in its field. It refuses unknown and repeated parameters.
+func bindQuery(q url.Values, fields map[string]*string) error {
 	for k, v := range q {
 		at := fields[k]
 		if at == nil {
-			return f, fmt.Errorf("unknown filter %q", k)
+			return fmt.Errorf("unknown filter %.64q", k)
 		}
 		if len(v) != 1 {
-			return f, fmt.Errorf("%s must be given once", k)
+			return fmt.Errorf("%s must be given once", k)
 		}
 		*at = v[0]
 	}
-	var err error
+	return nil
+}
+
+// parseQueryTime returns the zero time for an empty value.
+func parseQueryTime(name, value string) (time.Time, error) {
+	if value == "" {
+		return time.Time{}, nil
+	}
+	t, err := time.Parse(time.RFC3339, value)
+	if err != nil {
+		return t, fmt.Errorf("%q must be a time such as 2026-01-02T03:04:05Z", name)
+	}
+	return t, nil
+}
+
+func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
+	f := store.OrderFilter{Limit: ordersPage}
+	var since, endedSince, failed, after string
+	err := bindQuery(q, map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter,
+		"batch": &f.Batch, "failed": &failed, "since": &since, "ended_since": &endedSince, "after": &after})
+	if err != nil {
+		return f, err
+	}
 	switch f.State {
 	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
@@ -124,13 +153,19 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 		return f, fmt.Errorf("%.64q is not a machine ID", f.Machine)
 	case f.ID != "" && !wire.IsOrderID(f.ID):
 		return f, fmt.Errorf("%.64q is not the ID of an order", f.ID)
+	case f.Batch != "" && !wire.IsOrderID(f.Batch):
+		return f, fmt.Errorf("%.64q is not the ID of a batch", f.Batch)
+	case failed != "" && failed != "true" && failed != "false":
+		return f, errors.New(`"failed" must be true or false`)
 	case f.Submitter != "" && wire.CheckName(f.Submitter) != nil:
 		return f, fmt.Errorf("submitter: %s", wire.ErrName)
 	}
-	if since != "" {
-		if f.Since, err = time.Parse(time.RFC3339, since); err != nil {
-			return f, fmt.Errorf(`"since" must be a time such as 2026-01-02T03:04:05Z`)
-		}
+	f.Failed = failed == "true"
+	if f.Since, err = parseQueryTime("since", since); err != nil {
+		return f, err
+	}
+	if f.EndedSince, err = parseQueryTime("ended_since", endedSince); err != nil {
+		return f, err
 	}
 	if after != "" {
 		if f.Before, err = strconv.ParseUint(after, 10, 64); err != nil || f.Before == 0 {
@@ -151,19 +186,12 @@ func (a *API) orders(c *call) error {
 	if err != nil {
 		return err
 	}
-	out := wire.Orders{Schema: wire.SchemaOrders, Orders: make([]wire.OrderRecord, 0, len(all))}
+	out := wire.Orders{Schema: wire.SchemaOrders}
 	if next != 0 {
 		out.Next = strconv.FormatUint(next, 10)
 	}
-	view := a.orderViewer(c)
-	for _, o := range all {
-		v, err := view(o)
-		if err != nil {
-			return err
-		}
-		out.Orders = append(out.Orders, v)
-	}
-	return c.answer(out)
+	out.Orders, err = a.orderViews(c, all)
+	return c.answerOr(out, err)
 }
 
 // orderPath returns the machine ID and the order ID from the path of the request.
@@ -188,7 +216,7 @@ func (a *API) order(c *call) error {
 	if err != nil {
 		return err
 	}
-	all, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Machine: machine, ID: id, Limit: 1}, c.by())
+	all, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Machine: machine, ID: id, Limit: 1, Now: a.Now()}, c.by())
 	if err != nil {
 		return err
 	}
@@ -223,8 +251,10 @@ func refusedOrder(err error, machine, id string) error {
 		r.detail.Hint = "list the waiting orders with fleet order ls --machine " + machine + " --state waiting, and cancel those that are no longer needed"
 	case errors.Is(err, order.ErrTaken):
 		r.detail.Hint = "see the existing order with fleet order show " + machine + "/" + id + ", or choose another ID"
+	case errors.Is(err, order.ErrInBatch):
+		r.detail.Hint = "list the machine's orders with fleet order ls --machine " + machine + ", or choose another ID"
 	case errors.Is(err, order.ErrStarted):
-		r.detail.Hint = "find its session with fleet sessions " + machine + ", and end it with fleet kill"
+		r.detail.Hint = "end it with fleet order cancel --running " + machine + "/" + id + ", or find its session with fleet sessions " + machine + " and end it with fleet kill"
 	case !errors.Is(err, order.ErrEnded):
 		return notFound(err, machine)
 	}
@@ -250,6 +280,9 @@ func (a *API) claimOrder(c *call) error {
 	if len(req.Have) > maxHave || len(req.Busy) > maxHave {
 		return bad(`"have" and "busy" can have at most %d elements`, maxHave)
 	}
+	if len(req.Stopped) > wire.MaxStops {
+		return bad(`"stopped" can have at most %d elements`, wire.MaxStops)
+	}
 	from := a.machineRequest(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))
 	if err != nil {
@@ -259,7 +292,10 @@ func (a *API) claimOrder(c *call) error {
 	if err := standing(did.Standing, from.Machine); err != nil {
 		return err
 	}
-	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds()}
+	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), Batches: true, Stops: did.Stops}
+	if did.Order == nil && len(did.Stops) == 0 {
+		a.metrics.orders.emptyClaims.Inc()
+	}
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
 		out.ID, out.Claim, out.WorkspaceDigest, out.Sealed, out.LeaseS = o.ID, o.Claims, o.WorkspaceDigest, did.Sealed, order.Lease.Seconds()

@@ -1,16 +1,20 @@
 package api
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
 
-// overview handles GET /v1/overview. It does not need to read any machine rows.
+// overview handles GET /v1/overview. It reads only the rows of machines that have overdue orders.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
-	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers} {
+	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStuck, a.addStragglers} {
 		if err := add(c, &doc); err != nil {
 			return err
 		}
@@ -40,6 +44,21 @@ func (a *API) addOrders(c *call, doc *wire.Overview) error {
 	now := a.Now()
 	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Failed: true, EndedSince: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
 	doc.FailedOrders = len(orders)
+	return err
+}
+
+func (a *API) addStuck(c *call, doc *wire.Overview) error {
+	now := a.Now()
+	stuck := map[wire.MachinePlace]bool{}
+	err := a.Store.OverdueOrders(c.ctx(), c.by(), now, func(o *order.Order, r *machine.Row) {
+		m := a.view(r)
+		if o.Stuck(&m, now) {
+			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
+		}
+	})
+	places := slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare)
+	doc.StuckOrders = len(places)
+	doc.Stuck = places[:min(len(places), wire.OverviewNames)]
 	return err
 }
 

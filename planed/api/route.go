@@ -43,12 +43,14 @@ const (
 	enrollBody = 4 << 10
 	smallBody  = 8 << 10
 	loginBody  = 16 << 10
+	claimBody  = 16 << 10
 	adminBody  = 64 << 10
 )
 
 var (
-	readScope  = []string{wire.ScopeRead}
-	orderScope = []string{wire.ScopeOrder}
+	readScope      = []string{wire.ScopeRead}
+	orderScope     = []string{wire.ScopeOrder}
+	readOrderScope = []string{wire.ScopeRead, wire.ScopeOrder}
 )
 
 // Routes lists all routes of the API.
@@ -95,10 +97,16 @@ var Routes = []Route{
 	{"POST", wire.PathRotations + "/{kind}", Scoped, []string{wire.ScopeRotate}, adminBody, (*API).steer},
 
 	{"POST", wire.PathOrders, Scoped, orderScope, wire.MaxOrderAnswer, body((*API).submitOrder)},
-	{"GET", wire.PathOrders, Scoped, []string{wire.ScopeRead, wire.ScopeOrder}, 0, (*API).orders},
-	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, []string{wire.ScopeRead, wire.ScopeOrder}, 0, (*API).order},
+	{"GET", wire.PathOrders, Scoped, readOrderScope, 0, (*API).orders},
+	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, readOrderScope, 0, (*API).order},
 	{"POST", wire.PathOrders + "/{machine}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelOrder},
-	{"POST", wire.PathOrderClaim, Machine, nil, smallBody, (*API).claimOrder},
+	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).stopOrders)},
+	{"POST", wire.PathOrderSupport, Scoped, readOrderScope, supportBody, body((*API).orderSupport)},
+	{"POST", wire.PathBatches, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).submitBatch)},
+	{"GET", wire.PathBatches, Scoped, readOrderScope, 0, (*API).batches},
+	{"GET", wire.PathBatches + "/{submitter}/{id}", Scoped, readOrderScope, 0, (*API).batch},
+	{"POST", wire.PathBatches + "/{submitter}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelBatch},
+	{"POST", wire.PathOrderClaim, Machine, nil, claimBody, (*API).claimOrder},
 	{"POST", wire.PathOrderRenew, Machine, nil, tinyBody, (*API).renewOrder},
 	{"POST", wire.PathOrderState, Machine, nil, smallBody, (*API).reportOrder},
 

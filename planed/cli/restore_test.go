@@ -113,7 +113,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	if _, err := owner.LockPerson(t.Context(), "mo"); err != nil {
 		t.Fatal(err)
 	}
-	if err := owner.DeleteToken(t.Context(), "ci"); err != nil {
+	if _, err := owner.DeleteToken(t.Context(), "ci"); err != nil {
 		t.Fatal(err)
 	}
 	log := p.auditCopy(owner, "audit.jsonl")

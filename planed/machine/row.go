@@ -176,6 +176,9 @@ type By struct {
 	Actor  string // as in the audit log: person:dana, token:ci
 	Person string // the person, or the owner of the token
 	Owner  bool   // the person has the "owner" role
+	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
+	// it where it is needed.
+	Joined time.Time
 	// Session is the digest of the caller's login session or token. The store revalidates it inside the write
 	// transaction, in case it has just been revoked. It is zero for planed commands run on the plane's host.
 	Session secret.Digest

@@ -1,25 +1,7 @@
-// Package order decides how the state of an order changes, and which order a machine gets next. Its
-// functions are pure, like those of planed/machine: they do no I/O and read no clock. A store reads
-// an Order, calls one method, and writes the Order and the returned audit events in one transaction.
-//
-// # Invariants
-//
-//   - An order belongs to one machine (R36).
-//   - The machine decides whether an order runs and how it ends. The plane only decides when the
-//     machine gets it. While the machine has an order, the plane does not end it, unless it expects
-//     no more reports from the machine, for example because the machine was deleted.
-//   - The answer to a claim can get lost. The plane therefore hands out a claimed order again if
-//     the machine does not list it in its next claim. The machine's journal makes sure that the
-//     order runs only once (R38).
-//   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
-//     report from the machine then corrects the outcome (see Order.final).
-//
-// The package must not know HTTP, stores, or what is in an order.
 package order
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"fleet.example/fleet/core/wire"
@@ -75,11 +57,15 @@ type Order struct {
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
 	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order; kept in memory only
+	Terms     Terms     `json:"-"` // stored separately
+	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
 }
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	return &Order{Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
+	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
+	terms.Guarded = s.InTurn || s.Repair || !s.NotBefore.IsZero()
+	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
 }
 
@@ -93,6 +79,9 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	if action == "order.end" {
 		detail["state"] = o.State
 	}
+	if o.Terms.Batch != "" && o.Terms.Batch != o.ID {
+		detail["batch"] = o.Terms.Batch
+	}
 	if code != "" {
 		detail["code"] = code
 	}
@@ -102,9 +91,18 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 // Ended reports whether the order has ended.
 func (o *Order) Ended() bool { return wire.OrderEnded(o.State) }
 
-// Sees reports whether a person is allowed to see the order, and to cancel it.
-func (o *Order) Sees(by machine.By) bool {
-	return by.Owner || by.Person != "" && (by.Person == o.Submitter || by.Person == o.Owner)
+// Held reports whether the machine has the order.
+func (o *Order) Held() bool { return o.State == wire.OrderClaimed || o.State == wire.OrderRunning }
+
+// Succeeded reports whether the command has run to its end with exit code 0.
+func (o *Order) Succeeded() bool { return o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0 }
+
+// EndAt returns when the order ended or expired, or the zero time if it has done neither.
+func (o *Order) EndAt(now time.Time) time.Time {
+	if o.StateAt(now) == wire.OrderExpired {
+		return o.ExpiresAt
+	}
+	return o.EndedAt
 }
 
 // StateAt returns the order's effective state at the given time. It can differ from o.State, because the store
@@ -132,7 +130,7 @@ func (o *Order) Silent(now, opened time.Time) bool {
 			last = t
 		}
 	}
-	return (o.State == wire.OrderClaimed || o.State == wire.OrderRunning) && now.Sub(last) > Lease
+	return o.Held() && now.Sub(last) > Lease
 }
 
 // Claim records that the order was delivered to its machine. Only the first delivery is audited, because a
@@ -141,12 +139,16 @@ func (o *Order) Claim(now time.Time) []audit.Event {
 	o.Claims++
 	if o.State == wire.OrderWaiting {
 		o.State, o.Blocker, o.ClaimedAt, o.RetryAt = wire.OrderClaimed, "", now.UTC(), time.Time{}
+		o.Terms.Holds = ""
 	}
 	if o.Claims > 1 {
 		return nil
 	}
 	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.claim", "")}
 }
+
+// TakeBack makes a claimed order wait again, because the machine says that it has not received it.
+func (o *Order) TakeBack() { o.State = wire.OrderWaiting }
 
 // final reports whether the order has ended with an outcome that is certain, either because the machine reported it
 // or because the machine never had the order. An outcome that the plane set after handing out the order is not final:
@@ -176,11 +178,16 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
 		return true, nil
 	case wire.OrderRunning:
-		if o.State == wire.OrderRunning {
-			return false, nil
+		changed = o.State != wire.OrderRunning
+		if changed {
+			o.State, o.Code, o.StartedAt, o.EndedAt = wire.OrderRunning, "", now.UTC(), time.Time{}
 		}
-		o.State, o.Code, o.StartedAt, o.EndedAt = wire.OrderRunning, "", now.UTC(), time.Time{}
-		return true, nil
+		// The code stays until the order ends, so that a machine cannot change the record without limit.
+		if r.Code == wire.OrderSurvivors && o.Code == "" {
+			o.Code = r.Code
+			changed = true
+		}
+		return changed, nil
 	}
 	state, code := r.State, ""
 	switch {
@@ -191,6 +198,12 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		code = machine.Code(r.Code)
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
+		if r.Code != "" {
+			code = machine.Code(r.Code)
+		}
+		if code != "" && r.Exit != nil && *r.Exit == 0 { // a command that was cut off is never a success
+			o.Exit = new(wire.ExitCutOff)
+		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = o.ClaimedAt
 		}
@@ -237,12 +250,32 @@ func (o *Order) Cancel(by machine.By, silent bool, now time.Time) ([]audit.Event
 	return o.Withdraw("", by.Actor, now), nil
 }
 
+// AskToStop records that a person has sent a stop for an order that its machine has.
+func (o *Order) AskToStop(by machine.By, now time.Time) audit.Event {
+	o.Terms.Stop = wire.StopSent
+	return o.event(now, by.Actor, "order.stop", "")
+}
+
+// StopAnswered records the machine's receipt for the stop.
+func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
+	if r.Refused == "" {
+		o.Terms.Stop = wire.StopAccepted
+		return nil
+	}
+	o.Terms.Stop = machine.Code(r.Refused)
+	if o.Terms.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
+		o.Terms.Stop = wire.OrderRefused
+	}
+	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.stop_refused", o.Terms.Stop)}
+}
+
 // View returns what the API shows about the order. m is the order's machine. If m is nil, the result
-// omits the machine's blockers.
+// omits the reasons for waiting that depend on the machine's state.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
-	v := wire.OrderRecord{ID: o.ID, Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
+	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
-		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone}
+		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
+		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop}
 	switch {
 	case v.State == wire.OrderWaiting:
 		v.WaitsFor = o.waitsFor(m)
@@ -252,31 +285,4 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		v.ClaimedAt = wire.TimeOf(o.ClaimedAt)
 	}
 	return v
-}
-
-// waitsFor returns why the machine cannot start the order now.
-func (o *Order) waitsFor(m *wire.Machine) (codes []string) {
-	add := func(code string) {
-		if code != "" && !slices.Contains(codes, code) {
-			codes = append(codes, code)
-		}
-	}
-	if m != nil {
-		switch {
-		case m.Lifecycle.State == wire.LifecycleStopped:
-			add(wire.LifecycleStopped)
-		case m.Presence != wire.Present:
-			add(m.Presence)
-		}
-		if m.CloneSuspected {
-			add(wire.OrderWaitsClone)
-		}
-		for _, b := range m.Readiness.Blockers {
-			if b.Severity == wire.SeverityBlock && wire.HoldsOrders(b.Code) {
-				add(b.Code)
-			}
-		}
-	}
-	add(o.Blocker)
-	return codes
 }

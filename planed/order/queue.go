@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"fleet.example/fleet/core/wire"
@@ -25,6 +24,13 @@ type Entry struct {
 	RetryAt         time.Time
 	WorkspaceDigest Digest
 	Replaces        Digest
+	Guarded         bool // the stored entry makes a planed without batches skip the order
+
+	// The remaining fields are not encoded. The store sets them from the order's terms and from its batch.
+	Terms  Terms
+	Gate   string // see Batch.Gate
+	Closed bool   // the batch is closed
+	Small  bool   // see Batch.Small
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
@@ -40,7 +46,8 @@ func digestOf(s string) (d Digest) {
 // Entry returns the order's entry in the queue of its machine.
 func (o *Order) Entry() Entry {
 	return Entry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
-		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces)}
+		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces),
+		Guarded: o.Terms.Guarded, Terms: o.Terms}
 }
 
 const (
@@ -58,6 +65,9 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	}
 	if e.Alone {
 		flags |= flagAlone
+	}
+	if e.Guarded {
+		e.RetryAt = never
 	}
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
@@ -78,6 +88,10 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
+	e.Guarded = e.RetryAt.Equal(never)
+	if e.Guarded {
+		e.RetryAt = time.Time{}
+	}
 	copy(e.WorkspaceDigest[:], b[25:])
 	copy(e.Replaces[:], b[41:])
 	id := int(b[fixedBytes])
@@ -97,99 +111,6 @@ func fromMilli(n int64) time.Time {
 		return time.Time{}
 	}
 	return time.UnixMilli(n).UTC()
-}
-
-// Claim is what a machine reports when it asks for an order.
-type Claim struct {
-	Have []string // see wire.OrderClaim
-	Busy []Digest
-	Idle bool
-	soon bool // also consider orders whose retry delay has not passed yet
-}
-
-// ClaimOf converts a machine's claim request from its wire format.
-func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{Have: c.Have, Idle: c.Idle}
-	for _, workspaceDigest := range c.Busy {
-		out.Busy = append(out.Busy, digestOf(workspaceDigest))
-	}
-	return out
-}
-
-// Next returns the index of the entry to deliver to the machine, or -1 if there is none. The queue holds the
-// machine's unfinished orders, oldest first.
-//
-// If an order was already handed out but is missing from the machine's claim, the earlier answer may
-// have been lost, so the plane hands that order out again first. Otherwise, the machine gets the oldest
-// waiting order that can start:
-//
-//   - The orders for one workspace start first come, first served. An order that
-//     cannot start therefore holds back the later ones of its workspace.
-//   - An order that must run alone starts only if nothing else runs on the machine. No other order
-//     starts while it runs.
-func Next(queue []Entry, c Claim, now time.Time) int {
-	busy := map[Digest]bool{}
-	for _, d := range c.Busy {
-		busy[d] = true
-	}
-	idle := c.Idle
-	for _, e := range queue {
-		if e.Claimed && slices.Contains(c.Have, e.ID) {
-			if e.Alone {
-				return -1
-			}
-			busy[e.WorkspaceDigest], idle = true, false
-		}
-	}
-	for _, again := range []bool{true, false} {
-		for i, e := range queue {
-			switch {
-			case e.Claimed != again, again && slices.Contains(c.Have, e.ID), !e.Claimed && !now.Before(e.ExpiresAt):
-			case e.WorkspaceDigest != Digest{} && busy[e.WorkspaceDigest]:
-			case e.Alone && !idle, !c.soon && now.Before(e.RetryAt):
-				busy[e.WorkspaceDigest] = true
-			default:
-				return i
-			}
-		}
-	}
-	return -1
-}
-
-// Waiting reports whether the answer to the machine's next check should announce an order. Waiting does
-// not know which sessions are running, so the machine may still get nothing when it asks for the order.
-func Waiting(queue []Entry) bool {
-	c := Claim{Idle: true, soon: true}
-	for _, e := range queue {
-		if e.Claimed {
-			c.Have = append(c.Have, e.ID)
-		}
-	}
-	return Next(queue, c, time.Time{}) >= 0
-}
-
-// Behind returns wire.OrderWaitsTurn if another order of the machine must end before this one can
-// start, and otherwise "".
-func Behind(queue []Entry, o *Order) string {
-	workspaceDigest := digestOf(o.WorkspaceDigest)
-	for _, e := range queue {
-		earlier := e.Number < o.Number && workspaceDigest != Digest{} && e.WorkspaceDigest == workspaceDigest
-		if e.Number != o.Number && (earlier || e.Claimed && (e.Alone || o.Alone)) {
-			return wire.OrderWaitsTurn
-		}
-	}
-	return ""
-}
-
-// RetryIn returns how long the machine should wait before it asks for an order again.
-func RetryIn(queue []Entry, now time.Time) time.Duration {
-	wait := Every
-	for _, e := range queue {
-		if left := e.RetryAt.Sub(now); !e.Claimed && left > 0 {
-			wait = min(wait, left)
-		}
-	}
-	return wait
 }
 
 // Limits on unfinished orders. An order with a short command takes about 1 KiB. The per-submitter limits keep

@@ -86,7 +86,7 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	case kind == "person" && !p.removed[name]:
 		return p.person(ctx, e, name, by)
 	case e.Action == "token.delete":
-		err := p.st.DeleteToken(ctx, name, by, e.At.Time)
+		_, err := p.st.DeleteToken(ctx, name, by, e.At.Time)
 		if err == nil {
 			p.out.Tokens = append(p.out.Tokens, name)
 		}

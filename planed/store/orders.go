@@ -15,7 +15,8 @@ type OrderFilter struct {
 	Machine    string
 	ID         string
 	State      string    // only orders that are in this state at the time OrderFilter.Now
-	Failed     bool      // see order.Order.Failed
+	Batch      string    // only the current order of each machine in the batches with this ID
+	Failed     bool      // see order.Order.Failed; a failure does not count if a retry has succeeded
 	EndedSince time.Time // only orders that have ended or expired since this time
 	Submitter  string
 	Since      time.Time
@@ -39,6 +40,25 @@ type OrderOffer struct {
 	Sealed   []byte            // the encrypted text
 	More     bool              // another order can start now, too
 	Next     time.Duration     // how long the machine should wait before it polls for orders again
+	Stops    []wire.SealedStop // if there are any, Order is nil
+}
+
+// OrderResult is the result for one order of SubmitBatch or StopOrders. It has either an order or an error.
+type OrderResult struct {
+	Order *order.Order
+	Known bool // the store had the order already
+	Err   error
+}
+
+// BatchFilter selects batches. Fields with zero values are ignored.
+type BatchFilter struct {
+	ID        string
+	Submitter string
+	// EndedSince selects the batches that have failed, were cancelled or were found ended at this time or later. The
+	// store reads every batch for this. The audit actions batch.fail, batch.cancel and batch.end say the same.
+	EndedSince time.Time
+	Limit      int // the maximum number of batches; it must be set
+	Now        time.Time
 }
 
 // OrderReported is the result of ReportOrder.
@@ -54,6 +74,9 @@ type OrderCounts struct {
 	Bytes            int64 // the size of their encrypted texts
 }
 
+// MaxOverdue limits the work of Orders.OverdueOrders.
+const MaxOverdue = 10_000
+
 // Orders is the part of a store that handles orders. The rules for orders are in package order.
 type Orders interface {
 	// SubmitOrder stores an order. If the machine has an order with the same ID and content, it
@@ -61,6 +84,25 @@ type Orders interface {
 	// ErrNotFound or a *GoneError. SubmitOrder can also return order.ErrTaken and an
 	// *order.FullError.
 	SubmitOrder(ctx context.Context, s *wire.OrderSubmission, by machine.By, now time.Time) (o *order.Order, created bool, err error)
+	// SubmitBatch stores orders in one transaction, and returns one result for each. An order can fail with the errors
+	// of SubmitOrder or with order.ErrInBatch. The whole call can fail with order.ErrPacing or order.ErrRound.
+	SubmitBatch(ctx context.Context, s *wire.BatchSubmission, by machine.By, now time.Time) ([]OrderResult, error)
+	// Batch returns a batch, with the counts of the orders that the person is allowed to see. If there are none, the
+	// error is ErrNotFound.
+	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
+	// Batches is like Batch for all selected batches, newest first.
+	Batches(ctx context.Context, f BatchFilter, by machine.By) ([]wire.Batch, error)
+	// CancelBatch cancels the waiting orders of a batch that the person is allowed to see. If that is all of them, it
+	// closes the batch.
+	CancelBatch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.BatchCancelAnswer, error)
+	// StopOrders keeps stops for the machines, and returns one result for each. It cancels a waiting order, and leaves
+	// an ended one as it is. A stop fails with ErrNotFound if the person is not allowed to see its order.
+	StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.By, now time.Time) ([]OrderResult, error)
+	// OverdueOrders calls f for the orders that the person is allowed to see and for which order.Order.Overdue is true.
+	// It looks at the queues of at most MaxOverdue machines.
+	OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error
+	// MachinesByID returns the rows and tombstones with these IDs. It omits unknown IDs.
+	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	// CancelOrder cancels an order. It returns ErrNotFound if there is no such order, or if the
 	// person is not allowed to see it. If it is too late to cancel the order, the error is
 	// order.ErrStarted or order.ErrEnded.
@@ -68,8 +110,9 @@ type Orders interface {
 	// Orders returns the orders that the person is allowed to see, newest first. To get the following page,
 	// pass next as OrderFilter.Before. On the last page, next is 0.
 	Orders(ctx context.Context, f OrderFilter, by machine.By) (all []*order.Order, next uint64, err error)
-	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is locked and
-	// whether the machine has changed owners. In either case, it cancels the order and tries the next one.
+	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is locked, whether the
+	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
+	// order and tries the next one. A claim that changes nothing needs no write transaction.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
 	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)

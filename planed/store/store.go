@@ -306,8 +306,9 @@ type Principals interface {
 	Principal(ctx context.Context, d secret.Digest, now time.Time) (Principal, error)
 	Invite(ctx context.Context, i Invitation) error
 	CreateToken(ctx context.Context, t Token, d secret.Digest, by machine.By) error
-	// DeleteToken deletes one of the caller's tokens. An owner can delete any token.
-	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) error
+	// DeleteToken deletes one of the caller's tokens. An owner can delete any token. It returns how many waiting
+	// orders it cancelled because they were submitted with the token.
+	DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error)
 	Tokens(ctx context.Context) ([]Token, error)
 }
 

@@ -83,7 +83,8 @@ func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) err
 	}
 	if err := opts.out.write(c, created.Secret); err != nil {
 		// Delete the token, which is useless without its secret.
-		return errors.Join(err, client.DeleteToken(context.WithoutCancel(ctx), created.Name))
+		_, notDeleted := client.DeleteToken(context.WithoutCancel(ctx), created.Name)
+		return errors.Join(err, notDeleted)
 	}
 	if c.WantsJSON() {
 		created.Token.Schema = wire.SchemaToken

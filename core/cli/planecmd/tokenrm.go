@@ -33,5 +33,9 @@ func runTokenRm(ctx context.Context, c *command.Call, opts tokenRmOptions) error
 		return err
 	}
 	defer client.Close()
-	return client.DeleteToken(ctx, opts.name)
+	deleted, err := client.DeleteToken(ctx, opts.name)
+	if deleted.Orders > 0 {
+		c.Notef("cancelled orders: %d", deleted.Orders)
+	}
+	return err
 }

@@ -17,6 +17,10 @@ func (b backend) View(_ context.Context, f func(ledger.Reader) error) error {
 	return b.db.View(func(t *bbolt.Tx) error { return f(b.reader(t)) })
 }
 
+func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) error {
+	return b.View(ctx, f)
+}
+
 func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
 	return b.do(ctx, func(t *tx) error { return f(t) })
 }
@@ -49,7 +53,19 @@ func withTables(names ...[]byte) [][]byte {
 	return names
 }
 
-func (t *tx) Get(table ledger.Table, k []byte) []byte   { return t.Bucket([]byte(table)).Get(k) }
+// Get treats a missing bucket as empty, and so does Scan. An older file on a read-only disk lacks the newer buckets.
+func (t *tx) Get(table ledger.Table, k []byte) []byte {
+	if b := t.Bucket([]byte(table)); b != nil {
+		return b.Get(k)
+	}
+	return nil
+}
+
+// The file is mapped into memory, so there is nothing to prefetch.
+func (*tx) PrefetchKeys(ledger.Table, [][]byte)     {}
+func (*tx) PrefetchPrefixes(ledger.Table, [][]byte) {}
+func (*tx) PrefetchRenewals([]uint64)               {}
+
 func (t *tx) Put(table ledger.Table, k, v []byte) error { return t.put([]byte(table), k, v) }
 func (t *tx) Delete(table ledger.Table, k []byte) error { return t.del([]byte(table), k) }
 func (t *tx) Counter(table ledger.Table) uint64         { return t.Bucket([]byte(table)).Sequence() }
@@ -57,7 +73,11 @@ func (t *tx) SetCounter(table ledger.Table, n uint64)   { t.did(t.Bucket([]byte(
 func (t *tx) ResetUses(kind string) error               { return t.s.usesOf(kind).reset(t) }
 
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error) error {
-	c := t.Bucket([]byte(table)).Cursor()
+	bucket := t.Bucket([]byte(table))
+	if bucket == nil {
+		return nil
+	}
+	c := bucket.Cursor()
 	step := c.Next
 	k, v := c.Seek(r.Prefix)
 	if r.Before != nil {

@@ -226,6 +226,8 @@ func (s *Store) prepare(create bool) error {
 		return nil
 	case has > 0 && !s.hasBuckets(bucketMachine, bucketPerson, bucketAudit): // these buckets exist in every format version
 		return &store.DamagedError{Path: s.path, Problem: "the table of machines, persons or audit entries is missing"}
+	case has >= format && s.db.IsReadOnly():
+		return nil
 	case has == 0 && !create:
 		return fmt.Errorf("cannot open the store: %s is not the store of a plane", s.path)
 	}
@@ -235,7 +237,10 @@ func (s *Store) prepare(create bool) error {
 				return err
 			}
 		}
-		return t.Bucket(bucketMeta).Put(metaFormat, binary.BigEndian.AppendUint32(nil, uint32(max(has, format))))
+		if has >= format { // leave the number as it is, because it may include formatFence
+			return nil
+		}
+		return t.Bucket(bucketMeta).Put(metaFormat, binary.BigEndian.AppendUint32(nil, format))
 	})
 	return storageError(err)
 }

@@ -86,6 +86,24 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 	return r, err
 }
 
+// Machines implements ledger.Reader.
+func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
+	rows := map[string]*machine.Row{}
+	for _, id := range ids {
+		v := t.Bucket(bucketMachine).Get([]byte(id))
+		if v == nil {
+			continue
+		}
+		r, index, err := ledger.DecodeMachine(id, v)
+		if err != nil {
+			return nil, err
+		}
+		t.s.recall(r, index)
+		rows[id] = r
+	}
+	return rows, nil
+}
+
 // PutMachine implements ledger.Tx.
 func (t *tx) PutMachine(r *machine.Row) {
 	index := t.slot

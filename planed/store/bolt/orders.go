@@ -22,17 +22,24 @@ type orders struct {
 // loadOrders builds the in-memory order state from the file.
 func (s *Store) loadOrders(t *bbolt.Tx) error {
 	s.orders.renewed, s.orders.bytes = map[uint64]time.Time{}, map[string]int64{}
-	queues := map[string][]order.Entry{}
+	queued := map[string]bool{}
 	err := ledger.EachOpen(s.reader(t), "", func(machine string, e order.Entry) error {
-		queues[machine] = append(queues[machine], e)
+		queued[machine] = true
 		s.orders.bytes[e.Submitter] += e.Size
 		s.orders.counts.Bytes += e.Size
 		return nil
 	})
-	for machine, queue := range queues {
+	if err != nil {
+		return err
+	}
+	for machine := range queued {
+		queue, err := ledger.QueueOf(s.reader(t), machine)
+		if err != nil {
+			return err
+		}
 		s.warmOrders(machine, ledger.QueuedOf(queue))
 	}
-	return err
+	return nil
 }
 
 // warmOrders updates the in-memory summary of a machine's order queue after the queue has changed.

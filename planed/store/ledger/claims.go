@@ -3,8 +3,10 @@ package ledger
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -16,11 +18,21 @@ import (
 
 // ClaimOrder implements store.Orders.
 func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
-	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
+	standing, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
 	if err != nil || !accepted(standing) {
 		return store.OrderOffer{Standing: standing}, err
 	}
-	return doPaid(ctx, s, req, func(t *tx) (out store.OrderOffer, err error) {
+	if unchanged {
+		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
+		if next == order.Soon {
+			// Refund most of the price, so that a machine can follow the invitation but cannot ask without limit.
+			s.refund(ctx, req, req.Gap*3/4)
+		}
+		if err != nil || next != 0 {
+			return store.OrderOffer{Standing: standing, Next: next}, err
+		}
+	}
+	return doPaid(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
 		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
 		out = store.OrderOffer{Standing: standing, Next: order.Every}
 		if err != nil || !accepted(standing) || r.CloneSuspected {
@@ -33,72 +45,170 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 
 func accepted(s identity.Standing) bool { return s == identity.Current || s == identity.Next }
 
-func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
-	var queue, over []order.Entry
-	err := EachOpen(t.Tx, r.ID, func(_ string, e order.Entry) error {
-		if !e.Claimed && !req.At.Before(e.ExpiresAt) {
-			over = append(over, e)
-		} else {
-			queue = append(queue, e)
+// emptyClaim answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
+// any other claim, it returns 0.
+func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (time.Duration, error) {
+	b := s.readBook(t)
+	queue, err := b.pacedQueue(req.Machine, req.At)
+	if err != nil {
+		return 0, err
+	}
+	work := len(b.stale()) > 0 || order.Next(queue, c, req.At) >= 0 || len(order.Remember(queue, c.Holds)) > 0 ||
+		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, req.At) || e.Terms.Stop == wire.StopSent })
+	if work {
+		return 0, nil
+	}
+	return nextClaim(t, queue, req, c), nil
+}
+
+// nextClaim returns how long the machine should wait before it asks again.
+func nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) time.Duration {
+	if order.Invites(queue, c, req.At) || invitedAt(t.Get(Invited, []byte(req.Machine)), req.At) {
+		return order.Soon
+	}
+	return max(order.Soon, order.RetryIn(queue, req.At))
+}
+
+// invitedAt reports whether a value from the table Invited is in effect. One that is too far ahead is not, because the
+// clock was set back.
+func invitedAt(value []byte, now time.Time) bool {
+	if len(value) != 8 {
+		return false
+	}
+	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
+	return left > 0 && left <= 2*order.InvitedFor
+}
+
+// invite lets the order's machine ask often for a while, if the order belongs to a small batch.
+func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
+	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	if b == nil || !b.Small() {
+		return err
+	}
+	return t.Put(Invited, []byte(o.Machine), SeqKey(uint64(now.Add(order.InvitedFor).UnixMilli())))
+}
+
+// untidy reports whether a claim may have to change the order before it chooses one.
+func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
+	return e.Expired(now) || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.Guarded && !e.Guarded
+}
+
+// tidy ends or takes back an order for which untidy is true, if that is due.
+func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (changed bool, err error) {
+	o, err := orderAt(t, SeqKey(e.Number))
+	if err != nil {
+		return false, err
+	}
+	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	if err != nil {
+		return false, err
+	}
+	lost := o.State == wire.OrderClaimed && c.Lacks(e)
+	var events []audit.Event
+	switch {
+	case e.Expired(now):
+		events = o.Expire(now)
+	case e.Closed && (lost || !e.Claimed):
+		events = b.Withdraw(o, now)
+	case lost && o.Terms.Stop != "":
+		events = o.Withdraw(wire.OrderStopped, "plane", now)
+	case lost && (c.Refuses(e) || b != nil && b.Silent(o.Number)):
+		o.TakeBack() // the order has lost its place, or must not keep it while the machine cannot start it
+	case e.Guarded || !e.Terms.Guarded:
+		return false, nil
+	}
+	return true, s.putOrder(t, o, events...) // this also restores a guard that a planed without batches has removed
+}
+
+// tidyQueue returns the machine's queue after tidy has run for its orders.
+func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.Entry, changed bool, err error) {
+	if queue, err = s.bookOf(t).pacedQueue(req.Machine, req.At); err != nil {
+		return nil, false, err
+	}
+	for i := range queue {
+		if !untidy(&queue[i], c, req.At) {
+			continue
 		}
-		return nil
-	})
+		did, err := s.tidy(t, &queue[i], c, req.At)
+		if err != nil {
+			return nil, false, err
+		}
+		changed = changed || did
+	}
+	if changed {
+		queue, err = t.book.pacedQueue(req.Machine, req.At)
+	}
+	return queue, changed, err
+}
+
+func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c order.Claim, out *store.OrderOffer) error {
+	acknowledged, err := t.takeReceipts(req, c.Stopped)
 	if err != nil {
 		return err
 	}
-	changed := len(over) > 0
-	if err := s.changeOrders(t, over, func(o *order.Order) []audit.Event { return o.Expire(req.At) }); err != nil {
+	queue, changed, err := s.tidyQueue(t, req, c)
+	if err != nil {
 		return err
 	}
-	for out.Order == nil {
+	for _, e := range order.Remember(queue, c.Holds) {
+		t.putTerms(e.Number, e.Terms)
+	}
+	if slices.Contains(r.Told.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
+		out.Stops = pendingStops(t, r.ID, queue)
+	}
+	for len(out.Stops) == 0 && out.Order == nil {
 		i := order.Next(queue, c, req.At)
 		if i < 0 {
-			out.Next = order.RetryIn(queue, req.At)
 			break
 		}
-		o, err := orderAt(t.Tx, SeqKey(queue[i].Number))
-		if err != nil {
+		changed = true
+		if err := s.handOut(t, r, queue[i].Number, req.At, out); err != nil {
 			return err
 		}
-		code, err := t.barred(o, r)
-		if err != nil {
-			return err
-		}
-		sealed := t.Get(SealedOrders, SeqKey(o.Number))
-		if code == "" && sealed == nil {
-			// The order cannot be delivered, because its encrypted text is gone. The plane deleted the text when it
-			// ended the order, and a later report from the machine reopened the order.
-			code = wire.OrderPlaneRestored
-		}
-		if code != "" {
-			changed = true
-			events := o.Withdraw(code, "plane", req.At)
-			s.putOrder(t, o)
-			t.Append(events...)
+		if out.Order == nil {
 			queue = slices.Delete(queue, i, i+1)
 			continue
 		}
-		out.Order, out.Sealed, changed = o, bytes.Clone(sealed), true
-		events := o.Claim(req.At)
-		s.putOrder(t, o)
-		t.Append(events...)
-		if !queue[i].Claimed {
-			t.refund = true
-		}
+		t.refund = !queue[i].Claimed
 		queue[i].Claimed = true
-		c.Have = append(slices.Clone(c.Have), o.ID)
-		out.More = order.Next(queue, c, req.At) >= 0
-		t.Renew(o.Number, req.At)
+		c.Have = append(slices.Clone(c.Have), out.Order.ID)
 	}
-	if !changed {
+	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
+	out.Next = nextClaim(t, queue, req, c)
+	if !changed && !acknowledged {
 		return nil
 	}
 	return s.requeue(t, r.ID)
 }
 
+// handOut puts an order into the offer, or cancels it if the machine must not get it.
+func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, out *store.OrderOffer) error {
+	o, err := orderAt(t.Tx, SeqKey(number))
+	if err != nil {
+		return err
+	}
+	code, err := t.barred(o, r)
+	if err != nil {
+		return err
+	}
+	sealed := t.Get(sealedTable(o), SeqKey(number))
+	if code == "" && sealed == nil {
+		// The order cannot be delivered, because its encrypted text is gone. The plane deleted the text when it
+		// ended the order, and a later report from the machine reopened the order.
+		code = wire.OrderPlaneRestored
+	}
+	if code != "" {
+		return s.putOrder(t, o, o.Withdraw(code, "plane", now)...)
+	}
+	out.Order, out.Sealed = o, bytes.Clone(sealed)
+	events := o.Claim(now)
+	t.Renew(number, now)
+	return errors.Join(s.putOrder(t, o, events...), s.invite(t, o, now))
+}
+
 // barred returns a code that says why the order must be withheld from the machine, or "" if it can be delivered.
-// This check is needed because older planed versions leave orders queued when they lock a person or transfer a
-// machine.
+// This check is needed because orders are cancelled only after the change that bars them, and because older planed
+// versions leave them queued.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	p, ok, err := get[personRecord](t.Tx, Persons, o.Submitter)
 	switch {
@@ -106,29 +216,42 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 		return "", err
 	case !ok || p.locked():
 		return wire.OrderPersonLocked, nil
-	case o.Owner != r.Owner:
+	case !o.Terms.NamedAt.IsZero() && o.Terms.NamedAt.Before(p.CreatedAt): // a removed person with this name submitted it
+		return wire.OrderPersonLocked, nil
+	case o.Owner != r.Owner, o.Terms.Disowned:
 		return wire.OrderOwnerChanged, nil
+	case o.Terms.Stop != "" && o.State == wire.OrderWaiting:
+		return wire.OrderStopped, nil
 	}
-	return "", nil
+	return revoked(t, o.Submitter, o.Terms)
 }
 
-// doPaid is like doMachine, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
+// doPaid is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
 // refund requests that change an order's state: each order changes state only a few times, and quotas limit the
 // number of orders.
-func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, run func(*tx) (T, error)) (T, error) {
+func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
+	run func(*tx) (T, error)) (T, error) {
 	var refund bool
-	out, err := doMachine(ctx, s, func(t *tx) (T, error) {
+	out, err := transact(ctx, s, in, func(t *tx) (T, error) {
 		out, err := run(t)
 		refund = t.refund
 		return out, err
 	})
-	if err == nil && refund && req.Gap > 0 {
-		s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace { // ignore errors: a lost refund only delays the machine
-			h.meter.Return(machine.PriceRead, req.Gap)
-			return Trace{}
-		})
+	if err == nil && refund {
+		s.refund(ctx, req, req.Gap)
 	}
 	return out, err
+}
+
+// refund returns what a read costs a machine at this gap. It ignores errors: a lost refund only delays the machine.
+func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, gap time.Duration) {
+	if gap <= 0 {
+		return
+	}
+	s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace {
+		h.meter.Return(machine.PriceRead, gap)
+		return Trace{}
+	})
 }
 
 // ReportOrder implements store.Orders.
@@ -137,7 +260,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 	if err != nil || !accepted(standing) {
 		return store.OrderReported{Standing: standing}, err
 	}
-	return doPaid(ctx, s, req, func(t *tx) (out store.OrderReported, err error) {
+	return doPaid(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
 		_, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
 		if err != nil || !accepted(out.Standing) {
 			return out, err
@@ -150,13 +273,13 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			return out, err
 		}
 		out.Order = o
-		var events []audit.Event
 		if report != nil {
-			out.Changed, events = o.Report(report, req.At)
+			if out.Changed, err = s.applyReport(t, o, report, req.At); err != nil {
+				return out, err
+			}
 		}
-		if out.Changed {
-			s.putOrder(t, o)
-			t.Append(events...)
+		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
+		if out.Changed || o.Held() && o.Terms.Stop == wire.StopSent {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}
@@ -172,4 +295,27 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 		return out, nil
 	})
+}
+
+// applyReport writes what a report changes. An order that the machine gives back is cancelled if its batch is closed or
+// a person has asked to stop it.
+func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, now time.Time) (changed bool, err error) {
+	changed, events := o.Report(report, now)
+	if !changed {
+		return false, nil
+	}
+	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	if err != nil {
+		return false, err
+	}
+	switch {
+	case o.Ended():
+		err = s.invite(t, o, now)
+	case o.Held():
+	case b != nil && b.Closed != "":
+		events = b.Withdraw(o, now)
+	case o.Terms.Stop != "":
+		events = o.Withdraw(wire.OrderStopped, "plane", now)
+	}
+	return true, errors.Join(err, s.putOrder(t, o, events...))
 }

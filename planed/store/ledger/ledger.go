@@ -29,6 +29,8 @@ import (
 type Backend interface {
 	// View calls f at most once, with a consistent snapshot.
 	View(ctx context.Context, f func(Reader) error) error
+	// ViewMachine is like View, but is meant for requests from machines.
+	ViewMachine(ctx context.Context, f func(Reader) error) error
 	// Update runs f in a transaction and returns when the changes are durable. f can run several times, and can
 	// still run after Update has returned an error.
 	Update(ctx context.Context, f func(Tx) error) error
@@ -57,6 +59,14 @@ type Reader interface {
 	Machine(id string) (*machine.Row, error)
 	// Renewed returns the time that Tx.Renew recorded.
 	Renewed(number uint64) time.Time
+	// Machines returns the rows and tombstones with these IDs. They cannot be passed to Tx.PutMachine.
+	Machines(ids []string) (map[string]*machine.Row, error)
+
+	// The Prefetch methods announce calls of Get, of Scan with only a Prefix, and of Renewed, so that a store can read
+	// many records in one round trip. They change no result.
+	PrefetchKeys(table Table, keys [][]byte)
+	PrefetchPrefixes(table Table, prefixes [][]byte)
+	PrefetchRenewals(numbers []uint64)
 }
 
 // Tx is a transaction. Callers can ignore the errors of writes, because the backend checks them too.
@@ -112,14 +122,16 @@ func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]time.T
 // tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
-	refund bool // see doPaid
+	refund bool  // see doPaid
+	book   *book // nil until the operation needs a batch: see Ledger.bookOf
 }
 
 // errEnough ends a scan early.
 var errEnough = errors.New("enough")
 
 func (s *Ledger) do(ctx context.Context, run func(*tx) error) error {
-	return s.backend.Update(ctx, func(t Tx) error { return run(&tx{Tx: t}) })
+	_, err := doFor(ctx, s, func(t *tx) (struct{}, error) { return struct{}{}, run(t) })
+	return err
 }
 
 // doAs is like do, but first checks that the caller's session or token is still valid.
@@ -134,12 +146,35 @@ func (s *Ledger) doAs(ctx context.Context, session secret.Digest, run func(t *tx
 
 // doFor is like do, for an operation with a result.
 func doFor[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
-	return Result(ctx, s.backend.Update, func(t Tx) (T, error) { return run(&tx{Tx: t}) })
+	return transact(ctx, s, s.backend.Update, run)
 }
 
 // doMachine is like doFor, but uses Backend.UpdateMachine.
 func doMachine[T any](ctx context.Context, s *Ledger, run func(*tx) (T, error)) (T, error) {
-	return Result(ctx, s.backend.UpdateMachine, func(t Tx) (T, error) { return run(&tx{Tx: t}) })
+	return transact(ctx, s, s.backend.UpdateMachine, run)
+}
+
+// transact runs an operation and writes the batches that it has changed. After the commit, it cancels the waiting orders
+// of the batches that have failed in it.
+func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, func(Tx) error) error, run func(*tx) (T, error)) (T, error) {
+	type outcome struct {
+		value  T
+		failed []*order.Batch
+	}
+	out, err := Result(ctx, in, func(raw Tx) (out outcome, err error) {
+		t := &tx{Tx: raw}
+		out.value, err = run(t)
+		if err != nil || t.book == nil {
+			return out, err
+		}
+		out.failed = t.book.failed
+		return out, s.putBatches(t)
+	})
+	for _, b := range out.failed {
+		// Ignore the error: the batch is closed, and catchUp cancels the remaining orders later.
+		s.emptyBatch(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
+	}
+	return out.value, err
 }
 
 func view[T any](ctx context.Context, s *Ledger, run func(Reader) (T, error)) (T, error) {

@@ -6,12 +6,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
@@ -21,182 +21,279 @@ import (
 // read transaction is open.
 const orderScan = 4096
 
+// orderSearch is one call of Ledger.Orders.
+type orderSearch struct {
+	store.OrderFilter
+	by    machine.By
+	found []*order.Order
+	next  uint64 // the search goes on below this number; 0 at the beginning and at the end
+}
+
 // Orders implements store.Orders.
 func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, err error) {
-	match := func(o *order.Order) bool {
-		return o.Sees(by) && (f.Machine == "" || o.Machine == f.Machine) && (f.ID == "" || o.ID == f.ID) &&
-			(f.State == "" || o.StateAt(f.Now) == f.State) && (f.Submitter == "" || o.Submitter == f.Submitter) && (!f.Failed || o.Failed(f.Now)) &&
-			(f.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(f.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(f.EndedSince))
+	all, next, stale, err := s.findOrders(ctx, f, by)
+	if err != nil || !s.catchUpAll(ctx, stale, f.Now) {
+		return all, next, err
 	}
-	if f.Machine != "" && f.ID != "" {
-		err = s.backend.View(ctx, func(t Reader) error {
-			o, err := orderOf(t, f.Machine, f.ID)
-			if err != nil || !match(o) {
-				return err
-			}
-			all = append(all, recallOrder(t, o))
-			if o.State == wire.OrderWaiting && o.Blocker == "" {
-				queue, err := queueOf(t, f.Machine)
-				o.Blocker = order.Behind(queue, o)
-				return err
-			}
-			return nil
-		})
-		if errors.Is(err, store.ErrNotFound) {
-			err = nil
-		}
-		return all, 0, err
-	}
-	next = f.Before
-	for more := true; more; {
+	all, next, _, err = s.findOrders(ctx, f, by)
+	return all, next, err
+}
+
+// findOrders also returns the batches that need catchUp.
+func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, stale []uint64, err error) {
+	q := &orderSearch{OrderFilter: f, by: by, next: f.Before}
+	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
-			return nil, 0, err
+			return nil, 0, nil, err
 		}
 		err := s.backend.View(ctx, func(t Reader) error {
-			more = false
-			own, n := []byte(`"`+by.Person+`"`), 0
-			err := olderOrders(t, f.Machine, next, func(k, v []byte) error {
-				if len(all) == f.Limit || n == orderScan {
-					more = n == orderScan && len(all) < f.Limit
-					return errEnough
-				}
-				n++
-				// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
-				// match the filter.
-				next = binary.BigEndian.Uint64(k)
-				if !bytes.Contains(v, []byte(f.ID)) || !by.Owner && !bytes.Contains(v, own) ||
-					f.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
-					return nil
-				}
-				o, err := decodeOrder(k, v)
-				if err != nil {
-					return err
-				}
-				if o.SubmittedAt.Before(f.Since) {
-					next = 0
-					return errEnough
-				}
-				if match(o) {
-					all = append(all, recallOrder(t, o))
-				}
-				return nil
-			})
-			if errors.Is(err, errEnough) {
-				return nil
+			page, err := q.step(t)
+			if err != nil {
+				return err
 			}
-			next = 0
+			b := s.readBook(t)
+			err = b.describe(page, f.Now)
+			stale = append(stale, b.stale()...)
 			return err
 		})
 		if err != nil {
-			return nil, 0, err
+			return nil, 0, nil, err
 		}
 	}
-	return all, next, nil
+	return q.found, q.next, stale, nil
 }
 
-// olderOrders calls f for each of a machine's orders whose number is less than "before", newest first. An empty
-// machine ID selects all machines. If "before" is 0, there is no upper bound.
-func olderOrders(t Reader, machine string, before uint64, f func(key, value []byte) error) error {
-	end := SeqKey(cmp.Or(before, math.MaxUint64))
-	if machine == "" {
-		return t.Scan(Orders, Range{Before: end}, f)
+// step searches a limited number of records, and returns the orders that it has added to q.found.
+func (q *orderSearch) step(t Reader) (page []*order.Order, err error) {
+	if q.by, err = joined(t, q.by); err != nil {
+		return nil, err
 	}
-	var keys [][]byte
-	err := t.Scan(OrderIDs, Range{Prefix: []byte(machine)}, func(_, key []byte) error {
-		if bytes.Compare(key, end) < 0 {
-			keys = append(keys, key)
-		}
-		return nil
-	})
-	slices.SortFunc(keys, bytes.Compare)
-	for i := len(keys) - 1; err == nil && i >= 0; i-- {
-		err = f(keys[i], t.Get(Orders, keys[i]))
+	if page, err = q.candidates(t); err != nil {
+		return nil, err
 	}
-	return err
+	if page, err = q.sift(t, page); err != nil {
+		return nil, err
+	}
+	if room := q.Limit - len(q.found); len(page) > room {
+		q.next = page[room].Number + 1
+		page = page[:room]
+	}
+	q.found = append(q.found, page...)
+	return page, nil
 }
 
-// pruneOrders ends waiting orders that have expired or whose submitter is locked. It also deletes the records
-// of orders that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
-func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
-	s.endMany(ctx, fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
-		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	s.endMany(ctx, waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
-	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
-}
-
-// waitingOfLocked selects the waiting orders whose submitter is locked.
-func waitingOfLocked(t Reader) func(order.Entry) bool {
-	locked := map[string]bool{}
-	each(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
-		locked[name] = r.locked()
-		return nil
-	})
-	return func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] }
-}
-
-// VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
-// the backup. It returns how many it ended.
-func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
-	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
-		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
-}
-
-// dropOrders deletes the records of orders that ended long ago.
-func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
-	var old []*order.Order
-	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
-		o, err := decodeOrder(k, v)
-		if err != nil {
-			return err
-		}
-		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
-		// stop at a negative age, which only means that the clock was set back.
-		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == perGroup {
+// candidates returns the next orders whose own records match the filter. They lack their terms.
+func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
+	own := []byte(`"` + q.by.Person + `"`)
+	enough := max(q.Limit-len(q.found), minCandidates)
+	read := 0
+	err = q.olderOrders(t, func(k, v []byte) error {
+		if len(page) == enough || read == orderScan {
 			return errEnough
 		}
-		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {
-			old = append(old, o)
-		}
-		return nil
-	})
-	if err != nil && !errors.Is(err, errEnough) {
-		return 0, err
-	}
-	for _, o := range old {
-		t.Delete(Orders, SeqKey(o.Number))
-		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
-	}
-	return len(old), nil
-}
-
-// VerifyOrders checks that each order is consistent with the ID index and with its machine's queue.
-func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error {
-	open := 0
-	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
-		if err := ctx.Err(); err != nil {
-			return err
+		read++
+		q.next = binary.BigEndian.Uint64(k)
+		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
+		// match the filter.
+		if v == nil || !bytes.Contains(v, []byte(q.ID)) || !q.by.Owner && !bytes.Contains(v, own) ||
+			q.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
+			return nil
 		}
 		o, err := decodeOrder(k, v)
 		if err != nil {
-			say("order: %s", err)
-			return nil
+			return err
 		}
-		if !bytes.Equal(t.Get(OrderIDs, orderKey(o.Machine, o.ID)), k) {
-			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
+		if o.SubmittedAt.Before(q.Since) {
+			q.next = 0
+			return errEnough
 		}
-		queued := t.Get(OpenOrders, openKey(o.Machine, o.Number)) != nil
-		if queued {
-			open++
-		}
-		if queued == o.Ended() {
-			say("order %s on machine %s is %s, which contradicts the machine's queue", o.ID, o.Machine, o.State)
+		if q.matches(o) {
+			page = append(page, o)
 		}
 		return nil
 	})
-	n := 0
-	err = cmp.Or(err, t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }))
-	if err == nil && n != open {
-		say("the queues list %d orders, but only %d of them have a record", n, open)
+	if errors.Is(err, errEnough) {
+		return page, nil
 	}
-	return err
+	q.next = 0
+	return page, err
+}
+
+// minCandidates keeps the steps of a search large even if its page is nearly full, because sift may drop most
+// candidates.
+const minCandidates = 64
+
+func (q *orderSearch) matches(o *order.Order) bool {
+	allows := func(want, have string) bool { return want == "" || want == have }
+	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
+		allows(q.Submitter, o.Submitter) && (!q.Failed || o.Failed(q.Now)) &&
+		(q.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince))
+}
+
+// sift attaches the terms to candidates, and keeps those that the person may see and that the filter selects.
+func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, err error) {
+	var keys, retried [][]byte
+	for _, o := range page {
+		keys = append(keys, SeqKey(o.Number))
+	}
+	t.PrefetchKeys(OrderTerms, keys)
+	for _, o := range page {
+		terms, err := termsAt(t, o.Number)
+		if err != nil {
+			return nil, err
+		}
+		o.Attach(terms)
+		if q.Failed && terms.Retried {
+			retried = append(retried, memberKey(terms.BatchNumber, o.Machine))
+		}
+	}
+	prefetchTargets(t, BatchOrders, retried)
+	for _, o := range page {
+		if q.Failed && o.Terms.Retried {
+			current, err := currentOrder(t, o.Terms.BatchNumber, o.Machine)
+			if err != nil {
+				return nil, err
+			}
+			if current != nil && current.Succeeded() {
+				continue
+			}
+		}
+		if o.Sees(q.by) {
+			kept = append(kept, o)
+		}
+	}
+	return kept, nil
+}
+
+// olderOrders calls f for the records below q.next that can match the filter, newest first. The value is nil if an index
+// names an order that was deleted.
+func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) error {
+	before := cmp.Or(q.next, math.MaxUint64)
+	if q.Machine == "" && q.Batch == "" {
+		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
+	}
+	numbers, err := q.indexed(t)
+	if err != nil {
+		return err
+	}
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= before })
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+	for keys := range slices.Chunk(numberKeys(numbers), orderPage) {
+		t.PrefetchKeys(Orders, keys)
+		for _, key := range keys {
+			if err := f(key, t.Get(Orders, key)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// indexed returns the numbers of the orders of the filter's batch or machine.
+func (q *orderSearch) indexed(t Reader) ([]uint64, error) {
+	switch {
+	case q.Batch != "":
+		return ordersOfBatches(t, q.Batch, q.Submitter)
+	case q.ID == "":
+		return numbersUnder(t, OrderIDs, []byte(q.Machine))
+	}
+	number := t.Get(OrderIDs, orderKey(q.Machine, q.ID))
+	if number == nil {
+		return nil, nil
+	}
+	return []uint64{binary.BigEndian.Uint64(number)}, nil
+}
+
+// numbersUnder returns the numbers that an index has for the keys with this prefix.
+func numbersUnder(t Reader, index Table, prefix []byte) (numbers []uint64, err error) {
+	t.PrefetchPrefixes(index, [][]byte{prefix})
+	err = t.Scan(index, Range{Prefix: prefix}, func(_, v []byte) error {
+		if len(v) != 8 {
+			return fmt.Errorf("a record in the table %s is damaged", index)
+		}
+		numbers = append(numbers, binary.BigEndian.Uint64(v))
+		return nil
+	})
+	return numbers, err
+}
+
+// OverdueOrders implements store.Orders.
+func (s *Ledger) OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error {
+	machines, err := view(ctx, s, queuedMachines)
+	if err != nil {
+		return err
+	}
+	for group := range slices.Chunk(machines, orderPage) {
+		var overdue []*order.Order
+		var rows map[string]*machine.Row
+		err := s.backend.View(ctx, func(t Reader) (err error) {
+			if overdue, err = s.overdueOn(t, group, by, now); err != nil {
+				return err
+			}
+			rows, err = t.Machines(machinesOf(overdue))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, o := range overdue {
+			if r := rows[o.Machine]; r != nil {
+				f(o, r)
+			}
+		}
+	}
+	return nil
+}
+
+// queuedMachines returns up to store.MaxOverdue machines that have unfinished orders.
+func queuedMachines(t Reader) (machines []string, err error) {
+	err = EachOpen(t, "", func(id string, _ order.Entry) error {
+		if len(machines) == store.MaxOverdue {
+			return errEnough
+		}
+		if len(machines) == 0 || machines[len(machines)-1] != id {
+			machines = append(machines, id)
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return machines, err
+}
+
+func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.Time) (overdue []*order.Order, err error) {
+	if by, err = joined(t, by); err != nil {
+		return nil, err
+	}
+	keys, err := prefetchQueues(t, machines)
+	if err != nil {
+		return nil, err
+	}
+	t.PrefetchKeys(Orders, keys)
+	for _, key := range keys {
+		o, err := orderAt(t, key)
+		if err != nil {
+			return nil, err
+		}
+		if o.Overdue(now) && o.Sees(by) {
+			overdue = append(overdue, o)
+		}
+	}
+	return overdue, s.readBook(t).describe(overdue, now)
+}
+
+// machinesOf returns the machines of these orders, each once.
+func machinesOf(orders []*order.Order) (ids []string) {
+	for _, o := range orders {
+		ids = append(ids, o.Machine)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// MachinesByID implements store.Orders.
+func (s *Ledger) MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error) {
+	return view(ctx, s, func(t Reader) (map[string]*machine.Row, error) { return t.Machines(ids) })
 }

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -31,7 +30,7 @@ func QueuedOf(queue []order.Entry) (q Queued) {
 			q.Waiting++
 		}
 	}
-	q.Announce = q.Waiting > 0 && order.Waiting(queue)
+	q.Announce = order.Waiting(queue)
 	return q
 }
 
@@ -49,12 +48,67 @@ func decodeOrder(number, v []byte) (*order.Order, error) {
 	return o, nil
 }
 
+func numberKeys(numbers []uint64) [][]byte {
+	keys := make([][]byte, len(numbers))
+	for i, n := range numbers {
+		keys[i] = SeqKey(n)
+	}
+	return keys
+}
+
+// termsAt returns the terms of an order. They are zero if it has none.
+func termsAt(t Reader, number uint64) (order.Terms, error) {
+	terms, _, err := get[order.Terms](t, OrderTerms, string(SeqKey(number)))
+	return terms, err
+}
+
 func orderAt(t Reader, number []byte) (*order.Order, error) {
 	v := t.Get(Orders, number)
 	if v == nil {
 		return nil, store.ErrNotFound
 	}
-	return decodeOrder(number, v)
+	o, err := decodeOrder(number, v)
+	if err != nil {
+		return nil, err
+	}
+	terms, err := termsAt(t, o.Number)
+	o.Attach(terms)
+	return o, err
+}
+
+// prefetchOrders prepares calls of orderAt.
+func prefetchOrders(t Reader, keys [][]byte) {
+	t.PrefetchKeys(Orders, keys)
+	t.PrefetchKeys(OrderTerms, keys)
+}
+
+// ordersAt reads orders in a few round trips. It omits those whose records were deleted.
+func ordersAt(t Reader, numbers []uint64) (all []*order.Order, err error) {
+	keys := numberKeys(numbers)
+	prefetchOrders(t, keys)
+	for _, key := range keys {
+		o, err := orderAt(t, key)
+		if errors.Is(err, store.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, o)
+	}
+	return all, nil
+}
+
+// prefetchTargets reads the records that an index has for these keys, and prepares calls of orderAt for them.
+func prefetchTargets(t Reader, index Table, keys [][]byte) {
+	t.PrefetchKeys(index, keys)
+	var numbers [][]byte
+	for _, key := range keys {
+		if number := t.Get(index, key); number != nil {
+			numbers = append(numbers, number)
+		}
+	}
+	prefetchOrders(t, numbers)
 }
 
 // orderOf returns the order with this ID, or ErrNotFound.
@@ -67,7 +121,7 @@ func orderOf(t Reader, machine, id string) (*order.Order, error) {
 }
 
 // EachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
-// the orders of all machines.
+// the orders of all machines. The entries lack their terms.
 func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) error) error {
 	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
 		machine, e, err := DecodeOpen(k, v)
@@ -78,17 +132,63 @@ func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) er
 	})
 }
 
-func queueOf(t Reader, machine string) (queue []order.Entry, err error) {
+// attachTerms completes entries that EachOpen has read.
+func attachTerms(t Reader, entries []order.Entry) error {
+	t.PrefetchKeys(OrderTerms, entryKeys(entries))
+	for i := range entries {
+		terms, err := termsAt(t, entries[i].Number)
+		if err != nil {
+			return err
+		}
+		entries[i].Attach(terms)
+	}
+	return nil
+}
+
+func entryKeys(entries []order.Entry) [][]byte {
+	keys := make([][]byte, len(entries))
+	for i := range entries {
+		keys[i] = SeqKey(entries[i].Number)
+	}
+	return keys
+}
+
+// QueueOf returns the unfinished orders of a machine with their terms, the oldest first.
+func QueueOf(t Reader, machine string) (queue []order.Entry, err error) {
 	err = EachOpen(t, machine, func(_ string, e order.Entry) error {
 		queue = append(queue, e)
 		return nil
 	})
-	return queue, err
+	if err != nil {
+		return nil, err
+	}
+	return queue, attachTerms(t, queue)
+}
+
+// prefetchQueues prepares calls of QueueOf, and returns the keys of the orders in the queues.
+func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
+	machines = slices.Compact(slices.Sorted(slices.Values(machines)))
+	prefixes := make([][]byte, len(machines))
+	for i, id := range machines {
+		prefixes[i] = []byte(id)
+	}
+	t.PrefetchPrefixes(OpenOrders, prefixes)
+	for _, id := range machines {
+		err := EachOpen(t, id, func(_ string, e order.Entry) error {
+			keys = append(keys, SeqKey(e.Number))
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	t.PrefetchKeys(OrderTerms, keys)
+	return keys, nil
 }
 
 // requeue updates the summary of a machine's queue. Call it after the last change to that queue.
 func (s *Ledger) requeue(t *tx, machine string) error {
-	queue, err := queueOf(t.Tx, machine)
+	queue, err := QueueOf(t.Tx, machine)
 	if err != nil {
 		return err
 	}
@@ -96,230 +196,88 @@ func (s *Ledger) requeue(t *tx, machine string) error {
 	return nil
 }
 
-// putOrder writes an order. If the order has ended, putOrder deletes the encrypted text.
-func (s *Ledger) putOrder(t *tx, o *order.Order) {
-	number, open := SeqKey(o.Number), openKey(o.Machine, o.Number)
-	t.Put(Orders, number, mustJSON(o))
+// sealedTable returns the table that has the order's encrypted text.
+func sealedTable(o *order.Order) Table {
+	if o.Terms.Guarded {
+		return GuardedOrders
+	}
+	return SealedOrders
+}
+
+// putRecords writes an order and its terms, and nothing that is derived from them.
+func (t *tx) putRecords(o *order.Order) {
+	stored := o.Stored()
+	t.Put(Orders, SeqKey(o.Number), mustJSON(stored))
+	t.putTerms(o.Number, stored.Terms)
+}
+
+func (t *tx) putTerms(number uint64, terms order.Terms) {
+	t.Put(OrderTerms, SeqKey(number), mustJSON(terms))
+}
+
+// putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
+// If the order has ended, putOrder deletes the encrypted text.
+func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
+	ofBatch, err := s.bookOf(t).note(o)
+	if err != nil {
+		return err
+	}
+	t.putRecords(o)
+	open := openKey(o.Machine, o.Number)
 	was := t.Get(OpenOrders, open) != nil
-	if !o.Ended() {
+	switch {
+	case !o.Ended():
 		entry, _ := o.Entry().MarshalBinary() // never fails
 		t.Put(OpenOrders, open, entry)
 		if !was {
 			t.Hold(o.Submitter, o.Size)
 		}
-		return
-	}
-	if was {
+		return t.Append(slices.Concat(events, ofBatch)...)
+	case was:
 		t.Delete(OpenOrders, open)
-		t.Delete(SealedOrders, number)
 		t.Hold(o.Submitter, -o.Size)
 	}
+	t.Delete(sealedTable(o), SeqKey(o.Number))
+	if o.Terms.Stop == wire.StopSent {
+		t.Delete(OrderStops, open)
+	}
 	t.Renew(o.Number, time.Time{})
+	return t.Append(slices.Concat(events, ofBatch)...)
 }
 
 // recallOrder fills in o.RenewedAt, which is stored separately from the rest of the order.
 func recallOrder(t Reader, o *order.Order) *order.Order {
-	if !o.Ended() && (o.Claims > 0 || o.State != wire.OrderWaiting) {
+	if o.Held() {
 		o.RenewedAt = t.Renewed(o.Number)
 	}
 	return o
 }
 
-// SubmitOrder implements store.Orders.
-func (s *Ledger) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.By, now time.Time) (*order.Order, bool, error) {
-	type outcome struct {
-		o       *order.Order
-		created bool
+// recallOrders is like recallOrder for many orders.
+func recallOrders(t Reader, all []*order.Order) {
+	var numbers []uint64
+	for _, o := range all {
+		if o.Held() {
+			numbers = append(numbers, o.Number)
+		}
 	}
-	out, err := doFor(ctx, s, func(t *tx) (out outcome, err error) {
-		if err := t.live(by.Session); err != nil {
-			return out, err
-		}
-		r, err := t.Machine(sub.Machine)
-		if err != nil {
-			return out, err
-		}
-		if r.Deleted != nil {
-			return out, &store.GoneError{Deleted: r.Gone()}
-		}
-		out.o, err = orderOf(t.Tx, sub.Machine, sub.ID)
-		switch {
-		case err == nil && out.o.Content == sub.Content && out.o.Sees(by):
-			recallOrder(t, out.o)
-			return out, nil
-		case err == nil:
-			return out, order.ErrTaken
-		case !errors.Is(err, store.ErrNotFound):
-			return out, err
-		}
-		out = outcome{order.New(sub, by, r.Owner, now), true}
-		return out, s.submitOrder(t, out.o, sub.Sealed, by, now)
-	})
-	if err != nil {
-		return nil, false, err
+	t.PrefetchRenewals(numbers)
+	for _, o := range all {
+		recallOrder(t, o)
 	}
-	return out.o, out.created, nil
 }
 
-func (s *Ledger) submitOrder(t *tx, o *order.Order, sealed []byte, by machine.By, now time.Time) error {
-	var queue, over []order.Entry
-	held := t.Held(o.Submitter)
-	err := EachOpen(t.Tx, o.Machine, func(_ string, e order.Entry) error {
-		if e.Claimed || now.Before(e.ExpiresAt) {
-			queue = append(queue, e)
-			return nil
-		}
-		over = append(over, e)
-		held.Plane -= e.Size
-		if e.Submitter == o.Submitter {
-			held.Submitter -= e.Size
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	replaced, err := order.Admit(queue, o, by, held)
-	if err != nil {
-		return err
-	}
-	o.Number = t.Counter(Orders) + 1
-	t.SetCounter(Orders, o.Number)
-	number := SeqKey(o.Number)
-	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
-	t.Put(SealedOrders, number, sealed)
-	s.putOrder(t, o)
-	t.Append(o.Submitted(by))
-	err = s.changeOrders(t, over, func(old *order.Order) []audit.Event { return old.Expire(now) })
-	if err != nil {
-		return err
-	}
-	err = s.changeOrders(t, replaced, func(old *order.Order) []audit.Event { return old.End(wire.OrderReplaced, by.Actor, now) })
-	if err != nil {
-		return err
-	}
-	return s.requeue(t, o.Machine)
+// joined returns the caller with By.Joined filled in.
+func joined(t Reader, by machine.By) (machine.By, error) {
+	p, _, err := get[personRecord](t, Persons, by.Person)
+	by.Joined = p.CreatedAt
+	return by, err
 }
 
-// changeOrders applies a change to orders. If the change ends them, the caller must call requeue for their
-// machines.
-func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order) []audit.Event) error {
-	for _, e := range all {
-		o, err := orderAt(t.Tx, SeqKey(e.Number))
-		if err != nil {
-			return err
-		}
-		events := change(o)
-		s.putOrder(t, o)
-		if err := t.Append(events...); err != nil {
-			return err
-		}
+// caller checks that the caller's session or token is still valid, and fills in By.Joined.
+func (t *tx) caller(by machine.By) (machine.By, error) {
+	if err := t.live(by.Session); err != nil {
+		return by, err
 	}
-	return nil
-}
-
-// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended.
-func (s *Ledger) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
-	queue, err := queueOf(t.Tx, machine)
-	if queue = slices.DeleteFunc(queue, func(e order.Entry) bool { return !is(e) }); err != nil || len(queue) == 0 {
-		return 0, err
-	}
-	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.requeue(t, machine))
-}
-
-// endAll is like endOpen for several machines.
-func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
-	for _, machine := range slices.Compact(slices.Clone(machines)) {
-		n, err := s.endOpen(t, machine, is, end)
-		if total += n; err != nil {
-			return total, err
-		}
-	}
-	return total, nil
-}
-
-// findOpen returns the machine of each unfinished order that matches the predicate. If submitter is not empty,
-// the store may skip the orders of others.
-func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines []string, err error) {
-	err = t.Scan(OpenOrders, Range{Hint: []byte(submitter)}, func(k, v []byte) error {
-		machine, e, err := DecodeOpen(k, v)
-		if err == nil && is(e) {
-			machines = append(machines, machine)
-		}
-		return err
-	})
-	return machines, err
-}
-
-// endLeftBehind cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
-// or removing the person.
-func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
-	machines, err := findOpen(t, c.Name, waitingOf(c.Name))
-	if err != nil {
-		return 0, err
-	}
-	return s.endAll(t, machines, waitingOf(c.Name), lockedOut(c))
-}
-
-// perGroup is the approximate number of orders or logs that one cleanup transaction handles.
-const perGroup = 200
-
-// endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small
-// transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
-// predicate.
-func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
-	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, "", selects(t)) })
-	for group := range slices.Chunk(machines, perGroup) {
-		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endAll(t, group, selects(t), end) })
-		if total += n; err != nil {
-			return total, err
-		}
-	}
-	return total, err
-}
-
-// fixed adapts a predicate for endMany. Use it if the predicate does not depend on the store.
-func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
-	return func(Reader) func(order.Entry) bool { return is }
-}
-
-// CancelOrder implements store.Orders.
-func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error) {
-	return doFor(ctx, s, func(t *tx) (*order.Order, error) {
-		if err := t.live(by.Session); err != nil {
-			return nil, err
-		}
-		o, err := orderOf(t.Tx, machine, id)
-		if err != nil {
-			return nil, err
-		}
-		if !o.Sees(by) {
-			return nil, store.ErrNotFound
-		}
-		events, err := recallOrder(t, o).Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
-		if err != nil || len(events) == 0 {
-			return o, err
-		}
-		s.putOrder(t, o)
-		t.Append(events...)
-		return o, s.requeue(t, machine)
-	})
-}
-
-// transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
-// keeps them for the new owner if ch.KeepOrders is true.
-func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
-	if !ch.KeepOrders {
-		_, err := s.endOpen(t, r.ID, func(e order.Entry) bool { return !e.Claimed },
-			func(o *order.Order) []audit.Event { return o.End(wire.OrderOwnerChanged, ch.By.Actor, ch.At) })
-		return err
-	}
-	queue, err := queueOf(t.Tx, r.ID)
-	if err != nil {
-		return err
-	}
-	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
-		o.Owner = r.Owner
-		return nil
-	})
+	return joined(t, by)
 }

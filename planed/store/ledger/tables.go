@@ -25,16 +25,25 @@ const (
 	Logs          Table = "log"          // machine ID → logRecord
 	LogTexts      Table = "log_text"     // machine ID → packed log; the counter is the total size in bytes
 
-	// An order has up to four records. Only submitOrder, putOrder and dropOrders change them.
+	// Every planed knows these four records of an order.
 	Orders       Table = "order"        // number → order.Order; the counter is the highest number
 	OrderIDs     Table = "order_id"     // machine ID and order ID → number
 	OpenOrders   Table = "open_order"   // machine ID and number → order.Entry, until the order has ended
 	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
+
+	// A planed without batches neither reads nor changes the remaining tables.
+	OrderTerms    Table = "order_terms"   // number → order.Terms
+	GuardedOrders Table = "guarded_order" // number → encrypted text of a guarded order, in place of SealedOrders
+	OrderStops    Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
+	Invited       Table = "order_soon"    // machine ID → until when it may ask for orders often, in Unix milliseconds
+	Batches       Table = "batch"         // number → order.Batch
+	BatchIDs      Table = "batch_id"      // ID, "/" and submitter → number
+	BatchOrders   Table = "batch_order"   // number of the batch and machine ID → number of the current order
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders}
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Invited, Batches, BatchIDs, BatchOrders}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

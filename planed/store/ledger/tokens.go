@@ -61,30 +61,39 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 	})
 }
 
-// DeleteToken deletes a token by name.
-func (s *Ledger) DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) error {
-	return s.doAs(ctx, by.Session, func(t *tx) error {
-		var digest, owner string
-		err := each(t.Tx, Tokens, func(k string, r tokenRecord) error {
-			if r.Name == name {
-				digest, owner = k, r.Owner
-			}
-			return nil
-		})
-		switch {
-		case err != nil:
-			return err
-		case digest == "":
-			return store.ErrNotFound
-		case !by.Owner && by.Person != owner:
-			return machine.ErrNotYours
+// DeleteToken deletes a token by name, and cancels the waiting orders that were submitted with it.
+func (s *Ledger) DeleteToken(ctx context.Context, name string, by machine.By, now time.Time) (orders int, err error) {
+	owner, err := doFor(ctx, s, func(t *tx) (string, error) { return t.deleteToken(name, by, now) })
+	if err != nil {
+		return 0, err
+	}
+	return s.endRevoked(ctx, owner, by.Actor, now), nil
+}
+
+func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner string, err error) {
+	if err := t.live(by.Session); err != nil {
+		return "", err
+	}
+	var digest string
+	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
+		if r.Name == name {
+			digest, owner = k, r.Owner
 		}
-		if err := t.vouched(by.Session, by.Proof, now); err != nil {
-			return err
-		}
-		t.Delete(Tokens, []byte(digest))
-		return t.appendSigned(by.Proof, audit.Event{At: now, Actor: by.Actor, Action: "token.delete", Subject: "token:" + name})
+		return nil
 	})
+	switch {
+	case err != nil:
+		return "", err
+	case digest == "":
+		return "", store.ErrNotFound
+	case !by.Owner && by.Person != owner:
+		return "", machine.ErrNotYours
+	}
+	if err := t.vouched(by.Session, by.Proof, now); err != nil {
+		return "", err
+	}
+	t.Delete(Tokens, []byte(digest))
+	return owner, t.appendSigned(by.Proof, audit.Event{At: now, Actor: by.Actor, Action: "token.delete", Subject: "token:" + name})
 }
 
 // tokenOwner returns the owner of a valid token, and notes the use for FlushTokens.

@@ -44,6 +44,12 @@ func (b backend) View(ctx context.Context, f func(ledger.Reader) error) error {
 	return b.run(ctx, viewing, func(t *tx) error { return f(t) })
 }
 
+func (b backend) ViewMachine(ctx context.Context, f func(ledger.Reader) error) error {
+	m := viewing
+	m.machine = true
+	return b.run(ctx, m, func(t *tx) error { return f(t) })
+}
+
 func (b backend) Update(ctx context.Context, f func(ledger.Tx) error) error {
 	return b.update(ctx, func(t *tx) error { return f(t) })
 }
@@ -90,6 +96,7 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 			done = t
 			for i, j := range group {
 				t.wrote = false
+				t.cache = cache{}
 				if j.err = j.work(t); j.err != nil && t.wrote && t.err == nil {
 					j.err = fmt.Errorf("%w: %s", store.ErrStorage, j.err)
 					group = slices.Concat(group[:i], group[i+1:])
@@ -143,16 +150,24 @@ func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
 }
 
 func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {
+	records := t.cache.records(table)
+	value, known := records.get(key)
+	if known {
+		return value
+	}
 	t.query(`SELECT value FROM record WHERE kind = $1 AND key = $2`, args{table, key}, args{&value}, nil)
+	records.set(key, value)
 	return value
 }
 
 func (t *tx) Put(table ledger.Table, key, value []byte) error {
+	t.cache.records(table).set(key, notNull(value))
 	return t.write(`INSERT INTO record (kind, key, value) VALUES ($1, $2, $3) ON CONFLICT (kind, key) DO UPDATE SET value = excluded.value`,
 		table, key, notNull(value))
 }
 
 func (t *tx) Delete(table ledger.Table, key []byte) error {
+	t.cache.records(table).set(key, nil)
 	return t.write(`DELETE FROM record WHERE kind = $1 AND key = $2`, table, key)
 }
 
@@ -170,6 +185,9 @@ func beyond(prefix []byte) []byte { return append(slices.Clip(prefix), 0xff) }
 // Scan fetches a whole page of records before it calls f, so that f can run its own queries on the connection.
 func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) error) error {
 	const perPage = 512
+	if done, err := t.cache.records(table).scan(r, f); done {
+		return err
+	}
 	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"
 	if r.Before != nil {
 		to, direction = r.Before, "DESC"
@@ -210,16 +228,22 @@ func (t *tx) Requeue(machine string, q ledger.Queued) {
 }
 
 func (t *tx) Hold(submitter string, size int64) {
+	t.cache.held.add(submitter, size)
 	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`, []byte(submitter), size)
 }
 
 func (t *tx) Held(submitter string) (h order.Held) {
+	if held := t.cache.held; held != nil && held.submitter == submitter {
+		return held.Held
+	}
 	t.query(`SELECT coalesce(sum(size), 0)::bigint, coalesce(sum(size) FILTER (WHERE submitter = $1), 0)::bigint FROM held`,
 		args{[]byte(submitter)}, args{&h.Plane, &h.Submitter}, nil)
+	t.cache.held = &heldBy{h, submitter}
 	return h
 }
 
 func (t *tx) Renew(number uint64, at time.Time) {
+	delete(t.cache.renewed, number)
 	if at.IsZero() {
 		t.write(`DELETE FROM renewal WHERE number = $1`, number)
 		return
@@ -228,7 +252,6 @@ func (t *tx) Renew(number uint64, at time.Time) {
 }
 
 func (t *tx) Renewed(number uint64) time.Time {
-	var at int64
-	t.query(`SELECT at FROM renewal WHERE number = $1`, args{number}, args{&at}, nil)
-	return timeOf(at)
+	t.PrefetchRenewals([]uint64{number})
+	return timeOf(t.cache.renewed[number])
 }

@@ -65,6 +65,7 @@ type tx struct {
 	queue *pgx.Batch
 	err   error
 	plane planeRow // known after the first round trip
+	cache cache
 	changes
 }
 

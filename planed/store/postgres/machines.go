@@ -112,6 +112,24 @@ func (t *tx) Machine(id string) (*machine.Row, error) {
 	return rows[0], nil
 }
 
+func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
+	found := map[string]*machine.Row{}
+	if len(ids) == 0 {
+		return found, nil
+	}
+	keys := make([][]byte, len(ids))
+	for i, id := range ids {
+		keys[i] = []byte(id)
+	}
+	last := t.last
+	rows, err := t.machines(`m.id = ANY($1::bytea[])`, keys)
+	t.last = last
+	for _, r := range rows {
+		found[r.ID] = r
+	}
+	return found, err
+}
+
 func (t *tx) Late(_ string, mark wire.CheckHeader) bool {
 	return t.last.Sequence.Late(mark.Instance, mark.Seq)
 }

@@ -159,10 +159,14 @@ type loader struct {
 func (l *loader) load(t *tx, group []ledger.Item) error {
 	rows, held := map[table][]args{}, map[string]int64{}
 	queues := map[string][]order.Entry{}
+	var stopping [][]byte // machines that have a stop to fetch
 	add := func(to table, values args) { rows[to] = append(rows[to], values) }
 	for _, item := range group {
 		if err := t.loadItem(item, add); err != nil {
 			return err
+		}
+		if item.Table == ledger.OrderStops {
+			stopping = append(stopping, item.Key[:max(0, len(item.Key)-8)])
 		}
 		if item.Table != ledger.OpenOrders {
 			continue
@@ -188,6 +192,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	for id, queue := range queues {
 		t.Requeue(id, ledger.QueuedOf(queue))
 	}
+	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
 	for submitter, size := range held {
 		t.Hold(submitter, size)
 	}

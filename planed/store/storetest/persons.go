@@ -119,7 +119,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	_, editErr := s.Edit(ctx, box.Row.ID, label)
 	_, admitErr := s.Admit(ctx, machine.Admission{By: late, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, Base)
 	_, changeErr := s.ChangePerson(ctx, store.PersonChange{By: late, Name: "mo", AddKey: second, At: Base})
-	for i, err := range []error{editErr, admitErr, changeErr, s.CreateToken(ctx, k, secret.New("ft_").Digest(), late), s.DeleteToken(ctx, "ci", late, Base),
+	for i, err := range []error{editErr, admitErr, changeErr, s.CreateToken(ctx, k, secret.New("ft_").Digest(), late), errorOf(s.DeleteToken(ctx, "ci", late, Base)),
 		s.Invite(ctx, store.Invitation{Session: mo.Digest(), Digest: secret.New("fi_").Digest(), Person: "x", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)})} {
 		if !errors.Is(err, store.ErrSessionEnded) {
 			t.Errorf("late request %d of a locked person: %v, want ErrSessionEnded", i, err)
@@ -330,3 +330,5 @@ func claimedKeys(t *testing.T, f Fixture) {
 		t.Errorf("login that would reassign the last owner's only key: %v, want ErrLastOwner", err)
 	}
 }
+
+func errorOf[T any](_ T, err error) error { return err }

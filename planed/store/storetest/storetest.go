@@ -93,6 +93,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
+	t.Run("Batches", func(t *testing.T) { runBatches(t, fresh) })
 	t.Run("ChangesOfRightsNeedKey", func(t *testing.T) { changesNeedAKey(t, fresh) })
 	t.Run("StoreMatchesModel", func(t *testing.T) { model(t, fresh) })
 }

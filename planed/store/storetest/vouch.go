@@ -40,7 +40,7 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 		"invite": s.Invite(ctx, store.Invitation{Actor: by.Actor, Session: by.Session, Proof: by.Proof, Digest: secret.New("fi_").Digest(),
 			Person: "eve", Role: wire.RoleOwner, At: at, ExpiresAt: at.Add(time.Hour)}),
 		"create a token": s.CreateToken(ctx, store.Token{Name: name, Owner: "dana", Scopes: []string{"read"}, CreatedAt: at, ExpiresAt: at.Add(time.Hour)}, secret.New("ft_").Digest(), by),
-		"delete a token": s.DeleteToken(ctx, "ci", by, at),
+		"delete a token": errorOf(s.DeleteToken(ctx, "ci", by, at)),
 		"transfer":       transfer,
 	}
 }

@@ -1,0 +1,220 @@
+package api
+
+import (
+	"bytes"
+	"errors"
+	"net/http"
+	"slices"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	// maxBatch is the highest value of a batch's size, its round and each field of its pacing.
+	maxBatch = 1_000_000
+	// batchesPage is the maximum number of batches in one answer.
+	batchesPage = 100
+	// supportBody is the maximum size of an OrderSupportRequest, in bytes.
+	supportBody = 64 * wire.MaxOrderSupport
+)
+
+func checkBatch(s *wire.BatchSubmission) error {
+	numbers := []int{s.Size, s.Round, s.Pacing.Canary, s.Pacing.Parallel, s.Pacing.MaxFailed}
+	switch {
+	case !wire.IsOrderID(s.ID):
+		return bad("%.64q is not the ID of a batch", s.ID)
+	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatch:
+		return bad(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatch)
+	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxBatchPart:
+		return bad(`"orders" must have 1 to %d elements`, wire.MaxBatchPart)
+	}
+	return nil
+}
+
+// chargeEach charges the caller's quota for a request that makes n changes. admitAndRun has charged the first.
+func (a *API) chargeEach(c *call, n int) error {
+	return a.charge(n-1, accounts(c.with, c.who))
+}
+
+// submitBatch handles POST /v1/batches.
+func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
+	if err := checkBatch(&s); err != nil {
+		return err
+	}
+	now := a.Now()
+	for i := range s.Orders {
+		if err := checkSubmission(&s.Orders[i], now); err != nil {
+			return err
+		}
+	}
+	if err := a.chargeEach(c, len(s.Orders)); err != nil {
+		return err
+	}
+	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.by(), now)
+	if errors.Is(err, order.ErrPacing) || errors.Is(err, order.ErrRound) {
+		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
+			Hint: "see the batch with fleet order show " + s.ID + ", or choose another ID"}}
+	}
+	if err != nil {
+		return err
+	}
+	for i, r := range did {
+		switch {
+		case r.Err != nil:
+			did[i].Err = refusedOrder(r.Err, s.Orders[i].Machine, s.Orders[i].ID)
+		case !r.Known:
+			a.metrics.orders.submitted.Inc()
+		}
+	}
+	results, err := a.orderResults(c, did)
+	return c.answerOr(wire.BatchSubmitted{Results: results}, err)
+}
+
+// orderResults converts the results of a request about several orders to their wire form.
+func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult, error) {
+	var orders []*order.Order
+	for _, r := range did {
+		if r.Err == nil {
+			orders = append(orders, r.Order)
+		}
+	}
+	views, err := a.orderViews(c, orders)
+	if err != nil {
+		return nil, err
+	}
+	results := make([]wire.OrderResult, len(did))
+	for i, r := range did {
+		if r.Err != nil {
+			_, detail := a.explain(r.Err)
+			results[i].Error = &detail
+			continue
+		}
+		results[i] = wire.OrderResult{Order: &views[0], Known: r.Known}
+		views = views[1:]
+	}
+	return results, nil
+}
+
+// batches handles GET /v1/batches.
+func (a *API) batches(c *call) error {
+	f := store.BatchFilter{Limit: batchesPage, Now: a.Now()}
+	if err := bindQuery(c.r.URL.Query(), map[string]*string{"id": &f.ID}); err != nil {
+		return bad("%s", err)
+	}
+	if f.ID != "" && !wire.IsOrderID(f.ID) {
+		return bad("%.64q is not the ID of a batch", f.ID)
+	}
+	all, err := a.Store.Batches(c.ctx(), f, c.by())
+	return c.answerOr(wire.Batches{Schema: wire.SchemaBatches, Batches: all}, err)
+}
+
+// batchPath returns the submitter and the batch ID from the path of the request.
+func (c *call) batchPath() (submitter, id string, err error) {
+	submitter, id = c.r.PathValue("submitter"), c.r.PathValue("id")
+	if err := wire.CheckName(submitter); err != nil {
+		return "", "", bad("submitter: %s", err)
+	}
+	if !wire.IsOrderID(id) {
+		return "", "", bad("%.64q is not the ID of a batch", id)
+	}
+	return submitter, id, nil
+}
+
+// noBatch puts the batch's name into a "not found" error.
+func noBatch(err error, submitter, id string) error {
+	if !errors.Is(err, store.ErrNotFound) {
+		return err
+	}
+	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: submitter + " has no batch " + id}}
+}
+
+// batch handles GET /v1/batches/{submitter}/{id}.
+func (a *API) batch(c *call) error {
+	submitter, id, err := c.batchPath()
+	if err != nil {
+		return err
+	}
+	b, err := a.Store.Batch(c.ctx(), submitter, id, c.by(), a.Now())
+	b.Schema = wire.SchemaBatch
+	return c.answerOr(b, noBatch(err, submitter, id))
+}
+
+// cancelBatch handles POST /v1/batches/{submitter}/{id}/cancel.
+func (a *API) cancelBatch(c *call) error {
+	submitter, id, err := c.batchPath()
+	if err != nil {
+		return err
+	}
+	did, err := a.Store.CancelBatch(c.ctx(), submitter, id, c.by(), a.Now())
+	return c.answerOr(did, noBatch(err, submitter, id))
+}
+
+func checkStop(s wire.SealedStop) error {
+	switch {
+	case !wire.IsMachineID(s.Machine):
+		return bad("%.64q is not a machine ID", s.Machine)
+	case !wire.IsOrderID(s.Order):
+		return bad("%.64q is not the ID of an order", s.Order)
+	case !bytes.HasPrefix(s.Sealed, sealedPrefix):
+		return bad(`"sealed" must be encrypted with age`)
+	case len(s.Sealed) > wire.MaxSealedStop:
+		return bad("the encrypted stop has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedStop)
+	}
+	return nil
+}
+
+// stopOrders handles POST /v1/orders/stops. The machine decides whether it obeys a stop (R37).
+func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
+	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxBatchPart {
+		return bad(`"stops" must have 1 to %d elements`, wire.MaxBatchPart)
+	}
+	for _, stop := range s.Stops {
+		if err := checkStop(stop); err != nil {
+			return err
+		}
+	}
+	if err := a.chargeEach(c, len(s.Stops)); err != nil {
+		return err
+	}
+	did, err := a.Store.StopOrders(c.ctx(), s.Stops, c.by(), a.Now())
+	if err != nil {
+		return err
+	}
+	for i, r := range did {
+		switch {
+		case r.Err != nil:
+			did[i].Err = noOrder(s.Stops[i].Machine, s.Stops[i].Order)
+		case r.Order.Held():
+			a.metrics.orders.stops.Inc()
+		}
+	}
+	results, err := a.orderResults(c, did)
+	return c.answerOr(wire.StopsSubmitted{Results: results}, err)
+}
+
+// orderSupport handles POST /v1/orders/support.
+func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
+	if len(req.Machines) > wire.MaxOrderSupport {
+		return bad(`"machines" can have at most %d elements`, wire.MaxOrderSupport)
+	}
+	for _, id := range req.Machines {
+		if !wire.IsMachineID(id) {
+			return bad("%.64q is not a machine ID", id)
+		}
+	}
+	out := wire.OrderSupport{Older: []string{}}
+	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
+		rows, err := a.Store.MachinesByID(c.ctx(), part)
+		if err != nil {
+			return err
+		}
+		for _, id := range part {
+			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureBatches) {
+				out.Older = append(out.Older, id)
+			}
+		}
+	}
+	return c.answer(out)
+}

@@ -1,0 +1,318 @@
+package order
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Errors returned when orders are added to a batch.
+var (
+	ErrPacing  = errors.New("a batch with this ID exists, and has other values of --canary, --parallel or --max-failed")
+	ErrRound   = errors.New("the batch is not in the round before this one")
+	ErrInBatch = errors.New("the batch already has another order for this machine")
+)
+
+const (
+	// SmallBatch is the largest batch whose machines are invited to ask again after Soon.
+	SmallBatch = 10
+	// Soon is how long an invited machine waits between its claims.
+	Soon = wire.MinNextS * time.Second
+	// InvitedFor is how long a machine is invited after it has claimed or ended an order of a small batch.
+	InvitedFor = 2 * time.Minute
+)
+
+// Batch is what the plane knows about the orders that one person has submitted under one ID. Stores keep it in this
+// JSON format.
+type Batch struct {
+	Number      uint64      `json:"-"` // the number of its first order
+	ID          string      `json:"id"`
+	Submitter   string      `json:"submitter"`
+	NamedAt     time.Time   `json:"named_at"` // see Terms
+	SubmittedAt time.Time   `json:"submitted_at"`
+	Pacing      wire.Pacing `json:"pacing,omitzero"`
+	Size        int         `json:"size"`     // see wire.Batch
+	Machines    int         `json:"machines"` // how many machines have an order
+	Round       int         `json:"round,omitempty"`
+	Owners      []string    `json:"owners,omitempty"` // every Order.Owner that its orders have had
+
+	// Closed is wire.BatchFailed or wire.BatchCancelled if the batch hands out no further order, and otherwise "".
+	Closed   string    `json:"closed,omitempty"`
+	ClosedAt time.Time `json:"closed_at,omitzero"`
+	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
+
+	// The next three fields are kept only for a paced batch. The counts begin at 0 in each round.
+	Flight    []Place `json:"flight,omitempty"`
+	Succeeded int     `json:"succeeded,omitempty"`
+	Failed    int     `json:"failed,omitempty"`
+
+	Open   int     `json:"open,omitempty"`   // how many orders have Terms.Open
+	Result *Result `json:"result,omitempty"` // nil while Open is not 0
+}
+
+// Place is an order of a paced batch that its machine has claimed. The times are in Unix milliseconds.
+type Place struct {
+	Number uint64 `json:"n"`
+	Heard  int64  `json:"heard"` // the machine was not silent at this time
+	// SilentAt is when the plane found the machine silent, or 0. It is stored because a restart of the plane makes
+	// Order.Silent false for a while, and that must not let a paused batch go on.
+	SilentAt int64 `json:"silent_at,omitempty"`
+	// Excused means that the machine was silent when the round began. Neither its silence nor its result counts.
+	Excused bool `json:"excused,omitempty"`
+}
+
+// Result describes a batch whose orders have all ended, so that a list of batches need not read the orders.
+type Result struct {
+	Tally
+	NotedAt time.Time `json:"noted_at"` // when the plane found that the last order has ended
+}
+
+// NewBatch returns a batch without orders. The store must set its number.
+func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
+	return &Batch{ID: s.ID, Submitter: by.Person, NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+}
+
+// SubmittedBy reports whether this person submitted the batch, and not an earlier person with the same name.
+func (b *Batch) SubmittedBy(by machine.By) bool { return isPerson(by, b.Submitter, b.NamedAt) }
+
+// SeesAll reports whether a person is allowed to see every order of the batch.
+func (b *Batch) SeesAll(by machine.By) bool { return by.Owner || b.SubmittedBy(by) }
+
+// Small reports whether the batch's machines are invited to ask again soon.
+func (b *Batch) Small() bool { return b.Size <= SmallBatch }
+
+// Accepts returns an error unless the submission can add orders to the batch.
+func (b *Batch) Accepts(s *wire.BatchSubmission) error {
+	switch {
+	case s.Pacing != b.Pacing:
+		return ErrPacing
+	case s.Round > b.Round+1, s.Round > 0 && b.Machines == 0:
+		return ErrRound
+	}
+	return nil
+}
+
+// Add makes a new order the current one of its machine. "replaces" says that the machine has an order from an earlier
+// round. The first order of a round starts the pacing afresh.
+func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.By) (events []audit.Event) {
+	if s.Round > b.Round {
+		b.beginRound(s.Round)
+		events = append(events, b.event(o.SubmittedAt, by.Actor, "batch.retry"))
+	}
+	if !replaces {
+		b.Machines++
+	}
+	b.Size = max(b.Size, s.Size, b.Machines)
+	o.Terms.Batch = b.ID
+	o.Terms.BatchNumber = b.Number
+	o.Terms.Round = b.Round
+	o.Terms.Guarded = o.Terms.Guarded || b.Pacing != wire.Pacing{}
+	return events
+}
+
+func (b *Batch) beginRound(round int) {
+	b.Round = round
+	b.Closed, b.ClosedBy = "", ""
+	b.ClosedAt = time.Time{}
+	b.Succeeded, b.Failed = 0, 0
+	for i, p := range b.Flight {
+		b.Flight[i].Excused = p.Excused || p.SilentAt != 0
+	}
+}
+
+func (b *Batch) event(now time.Time, actor, action string) audit.Event {
+	detail := map[string]string{"batch": b.ID, "submitter": b.Submitter, "round": strconv.Itoa(b.Round)}
+	return audit.Event{At: now, Actor: actor, Action: action, Subject: "batch:" + b.Submitter + "/" + b.ID, Detail: detail}
+}
+
+// paces reports whether the pacing can still hold back an order in this round.
+func (b *Batch) paces() bool {
+	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.Succeeded < b.Pacing.Canary
+}
+
+func (b *Batch) place(number uint64) int {
+	return slices.IndexFunc(b.Flight, func(p Place) bool { return p.Number == number })
+}
+
+// Note must be called once after each change of an order's state or owner. It updates o.Terms.Open.
+func (b *Batch) Note(o *Order) []audit.Event {
+	switch {
+	case o.Terms.Open && o.Ended():
+		b.Open--
+	case !o.Terms.Open && !o.Ended():
+		b.Open++
+	}
+	o.Terms.Open = !o.Ended()
+	b.Result = nil
+	if !slices.Contains(b.Owners, o.Owner) {
+		b.Owners = append(b.Owners, o.Owner)
+	}
+	i := b.place(o.Number)
+	if o.Held() {
+		if i < 0 && b.paces() {
+			b.Flight = append(b.Flight, Place{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
+		}
+		return nil
+	}
+	excused := i >= 0 && b.Flight[i].Excused
+	b.Release(o.Number)
+	if excused || !b.paces() {
+		return nil
+	}
+	return b.count(o)
+}
+
+// Forget takes an order whose record was deleted out of the batch. "current" says that no retry has replaced it.
+func (b *Batch) Forget(number uint64, terms Terms, current bool) {
+	b.Release(number)
+	if terms.Open {
+		b.Open--
+	}
+	if current {
+		b.Machines--
+		b.Size--
+	}
+}
+
+// Release frees the place of an order without counting a result.
+func (b *Batch) Release(number uint64) {
+	b.Flight = slices.DeleteFunc(b.Flight, func(p Place) bool { return p.Number == number })
+}
+
+// count adds the result of an order, if it has one, and closes the batch if the pacing says so.
+func (b *Batch) count(o *Order) []audit.Event {
+	switch {
+	case o.Succeeded():
+		b.Succeeded++
+		return nil
+	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
+		return nil
+	case o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced):
+		return nil // the machine has done what the plane does when it expires or cancels an order
+	}
+	b.Failed++
+	if b.Closed != "" || !b.tooMany(b.Failed) {
+		return nil
+	}
+	b.close(wire.BatchFailed, "plane", o.EndedAt)
+	return []audit.Event{b.event(o.EndedAt, "plane", "batch.fail")}
+}
+
+// tooMany reports whether this number of failures stops the batch.
+func (b *Batch) tooMany(failures int) bool {
+	return failures > 0 && b.Succeeded < b.Pacing.Canary || b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed
+}
+
+func (b *Batch) close(state, actor string, now time.Time) {
+	b.Closed, b.ClosedBy = state, actor
+	b.ClosedAt = now.UTC()
+}
+
+// Cancel closes the batch at a person's request, unless it is closed, or complete and over. The store must then
+// withdraw its waiting orders.
+func (b *Batch) Cancel(by machine.By, now time.Time) []audit.Event {
+	if b.Closed != "" || b.Open == 0 && b.Machines >= b.Size {
+		return nil
+	}
+	b.close(wire.BatchCancelled, by.Actor, now)
+	return []audit.Event{b.event(now, by.Actor, "batch.cancel")}
+}
+
+// Withdraw cancels an order of a closed batch.
+func (b *Batch) Withdraw(o *Order, now time.Time) []audit.Event {
+	if b.Closed == wire.BatchFailed {
+		return o.Withdraw(wire.OrderBatchFailed, b.ClosedBy, now)
+	}
+	return o.Withdraw("", b.ClosedBy, now)
+}
+
+// Overdue returns the orders whose machines are silent unless they have renewed their claims. Listen needs the renewals
+// of only these orders.
+func (b *Batch) Overdue(now time.Time) (numbers []uint64) {
+	for _, p := range b.Flight {
+		if p.overdue(now) {
+			numbers = append(numbers, p.Number)
+		}
+	}
+	return numbers
+}
+
+func (p Place) overdue(now time.Time) bool {
+	return p.SilentAt != 0 || now.Sub(time.UnixMilli(p.Heard)) > Lease
+}
+
+// Listen updates which machines are silent, and reports whether that has changed. "opened" is as in Order.Silent.
+func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
+	for i := range b.Flight {
+		p := &b.Flight[i]
+		if !p.overdue(now) {
+			continue
+		}
+		was := p.SilentAt
+		last := renewed(p.Number)
+		if p.SilentAt != 0 && last.UnixMilli() >= p.SilentAt {
+			p.SilentAt = 0
+		}
+		if p.SilentAt == 0 && now.Sub(Later(last, opened)) > Lease {
+			p.SilentAt = now.UnixMilli()
+		}
+		changed = changed || p.SilentAt != was
+	}
+	return changed
+}
+
+// Silent reports whether Listen has found the machine of this order silent.
+func (b *Batch) Silent(number uint64) bool {
+	i := b.place(number)
+	return i >= 0 && b.Flight[i].SilentAt != 0
+}
+
+// Gate returns why the pacing holds back the waiting orders, or "" if one more can be handed out. It does not consider
+// Closed.
+func (b *Batch) Gate() string {
+	var occupied, silent int
+	for _, p := range b.Flight {
+		switch {
+		case p.SilentAt == 0:
+			occupied++
+		case !p.Excused:
+			silent++
+		}
+	}
+	pacing := b.Pacing
+	switch {
+	case b.tooMany(b.Failed + silent):
+		return wire.OrderWaitsSilent
+	case b.Succeeded < pacing.Canary && b.Succeeded+occupied >= pacing.Canary:
+		return wire.OrderWaitsCanary
+	case pacing.Parallel > 0 && occupied >= pacing.Parallel:
+		return wire.OrderWaitsPlace
+	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= pacing.MaxFailed+b.Succeeded:
+		return wire.OrderWaitsPlace
+	}
+	return ""
+}
+
+// Finish records the result of a batch whose orders have all ended. A batch of one machine gets no audit event, because
+// the event of its order says the same.
+func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
+	b.Result = &Result{t, now.UTC()}
+	if b.Size < 2 {
+		return nil
+	}
+	e := b.event(now, "plane", "batch.end")
+	e.Detail["state"] = b.state(t)
+	e.Detail["succeeded"] = strconv.Itoa(t.Counts.Succeeded)
+	e.Detail["failed"] = strconv.Itoa(t.Counts.Failed)
+	return []audit.Event{e}
+}
+
+// EndedSince reports whether the batch was closed at this time or later, or its last order was found ended.
+func (b *Batch) EndedSince(t time.Time) bool {
+	return b.Closed != "" && !b.ClosedAt.Before(t) || b.Result != nil && !b.Result.NotedAt.Before(t)
+}

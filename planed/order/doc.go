@@ -1,0 +1,40 @@
+// Package order decides how the state of an order or a batch changes, and which order a machine gets next. Its
+// functions are pure, like those of planed/machine: they do no I/O and read no clock. A store reads
+// an Order, calls one method, and writes the Order, its Batch and the returned audit events in one transaction.
+//
+// # Invariants of an order
+//
+//   - An order belongs to one machine (R36).
+//   - The machine decides whether an order runs and how it ends. The plane only decides when the
+//     machine gets it. While the machine has an order, the plane does not end it, unless it expects
+//     no more reports from the machine, for example because the machine was deleted.
+//   - The answer to a claim can get lost. The plane therefore hands out a claimed order again if
+//     the machine does not list it in its next claim. The machine's journal makes sure that the
+//     order runs only once (R38).
+//   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
+//     report from the machine then corrects the outcome (see Order.final).
+//
+// # Invariants of a batch
+//
+//   - A waiting order is handed out only if its batch is not closed and Batch.Gate is empty. The same transaction adds
+//     the order to Batch.Flight, so two claims cannot take one place.
+//   - An order leaves Batch.Flight only when its record says that the machine does not have it. Its result is counted
+//     in the same step, and therefore once.
+//   - Silence frees a place and can pause a batch, but never closes it. A machine that reports again has its place
+//     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
+//   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
+//     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
+//
+// # Beside a planed without batches
+//
+// Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Terms nor a
+// Batch.
+//
+//   - It never hands out a guarded order (see Terms.Guarded). The stored RetryAt makes it skip the order. If a machine
+//     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
+//     another table. At worst, it then cancels the order.
+//   - A store compares Batch.Flight with the orders' records before it asks Batch.Gate. A result that only such a planed
+//     has seen therefore counts before the next order is handed out.
+//
+// The package must not know HTTP, stores, or what is in an order.
+package order

@@ -1,0 +1,152 @@
+package order
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Claim is what a machine reports when it asks for an order.
+type Claim struct {
+	Have    []string // see wire.OrderClaim
+	Busy    []Digest
+	Idle    bool
+	Holds   string
+	Stopped []wire.StopReceipt
+	soon    bool // also consider orders whose retry delay has not passed yet
+}
+
+// ClaimOf converts a machine's claim request from its wire format.
+func ClaimOf(c *wire.OrderClaim) Claim {
+	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped}
+	if c.Holds != "" {
+		out.Holds = machine.Code(c.Holds)
+	}
+	for _, workspaceDigest := range c.Busy {
+		out.Busy = append(out.Busy, digestOf(workspaceDigest))
+	}
+	return out
+}
+
+// Lacks reports whether the plane has handed out the order, but the machine does not list it.
+func (c *Claim) Lacks(e *Entry) bool { return e.Claimed && !slices.Contains(c.Have, e.ID) }
+
+// Refuses reports whether the machine has said that it cannot start such an order now.
+func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
+
+// holdsBack reports whether a machine's reason for starting no orders applies to an order with these terms.
+func holdsBack(reason string, t Terms) bool {
+	return reason != "" && !(t.Repair && wire.YieldsToRepair(reason))
+}
+
+// Expired reports whether the order is waiting and can no longer be handed out.
+func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
+
+func (e *Entry) early(now time.Time) bool { return !e.Claimed && now.Before(e.Terms.NotBefore) }
+
+// inLine reports whether other orders can have to wait for this one.
+func (e *Entry) inLine(now time.Time) bool {
+	return !e.Terms.Repair && !e.early(now) && !e.Expired(now)
+}
+
+// Next returns the index of the entry to deliver to the machine, or -1 if there is none. The queue holds the
+// machine's unfinished orders, oldest first.
+//
+// If an order was already handed out but is missing from the machine's claim, the earlier answer may
+// have been lost, so the plane hands that order out again first. Otherwise, the machine gets the oldest
+// waiting order that can start:
+//
+//   - The orders for one workspace start first come, first served. An order that
+//     cannot start therefore holds back the later ones of its workspace.
+//   - An order that must run alone starts only if nothing else runs on the machine. No other order
+//     starts while it runs.
+//   - An order that runs in turn starts only if no order is before it and none runs.
+//   - An order that repairs waits for no other order, and holds none back.
+//   - An order whose time has not come holds none back.
+func Next(queue []Entry, c Claim, now time.Time) int {
+	busy := map[Digest]bool{}
+	for _, d := range c.Busy {
+		busy[d] = true
+	}
+	idle := c.Idle
+	var excluded, turnTaken bool
+	for i := range queue {
+		e := &queue[i]
+		turnTaken = turnTaken || e.Claimed && e.inLine(now)
+		if !e.Claimed || c.Lacks(e) {
+			continue
+		}
+		idle = false
+		excluded = excluded || e.Alone
+		if e.inLine(now) {
+			busy[e.WorkspaceDigest] = true
+		}
+	}
+	for _, again := range []bool{true, false} {
+		for i := range queue {
+			e := &queue[i]
+			if e.Claimed != again || again && !c.Lacks(e) || e.Expired(now) || e.early(now) {
+				continue
+			}
+			held := c.Refuses(e) || !c.soon && now.Before(e.RetryAt) || !again && e.Gate != ""
+			behind := excluded || e.Alone && !idle || e.WorkspaceDigest != Digest{} && busy[e.WorkspaceDigest] ||
+				!again && e.Terms.InTurn && turnTaken
+			if !held && (!behind || e.Terms.Repair) {
+				return i
+			}
+			if e.inLine(now) {
+				busy[e.WorkspaceDigest] = true
+				turnTaken = true
+			}
+		}
+	}
+	return -1
+}
+
+// Waiting reports whether the answer to the machine's next check should announce an order. Waiting does
+// not know which sessions are running, so the machine may still get nothing when it asks for the order.
+//
+// A guarded order is always announced, because time and other machines decide when it can start, and neither changes
+// this machine's queue.
+func Waiting(queue []Entry) bool {
+	c := Claim{Idle: true, soon: true}
+	for i := range queue {
+		e := &queue[i]
+		if e.Terms.Stop == wire.StopSent || !e.Claimed && (e.Guarded || e.Terms.Guarded) {
+			return true
+		}
+		if e.Claimed {
+			c.Have = append(c.Have, e.ID)
+		}
+	}
+	return Next(queue, c, time.Time{}) >= 0
+}
+
+// RetryIn returns how long the machine should wait before it asks for an order again.
+func RetryIn(queue []Entry, now time.Time) time.Duration {
+	wait := Every
+	for i := range queue {
+		e := &queue[i]
+		if left := Later(e.RetryAt, e.Terms.NotBefore).Sub(now); !e.Claimed && left > 0 {
+			wait = min(wait, left)
+		}
+	}
+	return wait
+}
+
+// Invites reports whether the machine should ask again after Soon, because an order of a small batch waits only for
+// its pacing or for its turn.
+func Invites(queue []Entry, c Claim, now time.Time) bool {
+	for i := range queue {
+		e := &queue[i]
+		if !e.Small || e.Claimed || e.early(now) || now.Before(e.RetryAt) || c.Refuses(e) {
+			continue
+		}
+		if e.Gate != "" || e.Terms.InTurn && behind(queue, e, now) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,70 @@
+package order
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Tally counts orders of a batch.
+type Tally struct {
+	Counts  wire.BatchCounts `json:"counts"`
+	LastEnd time.Time        `json:"last_end"`
+}
+
+// NewTally returns a tally of no orders.
+func NewTally() Tally {
+	return Tally{Counts: wire.BatchCounts{States: map[string]int{}, Exits: map[int]int{}}}
+}
+
+// Add counts an order. "opened" is as in Order.Silent.
+func (t *Tally) Add(o *Order, now, opened time.Time) {
+	state := o.StateAt(now)
+	t.Counts.All++
+	t.Counts.States[state]++
+	switch {
+	case o.Succeeded():
+		t.Counts.Succeeded++
+	case o.Failed(now):
+		t.Counts.Failed++
+	case o.Silent(now, opened):
+		t.Counts.Silent++
+	}
+	if state == wire.OrderDone && o.Exit != nil {
+		t.Counts.Exits[*o.Exit]++
+	}
+	t.LastEnd = Later(t.LastEnd, o.EndAt(now))
+}
+
+// Running returns how many of the orders are with their machines.
+func (t *Tally) Running() int {
+	return t.Counts.States[wire.OrderClaimed] + t.Counts.States[wire.OrderRunning]
+}
+
+func (t *Tally) ended() bool { return t.Counts.States[wire.OrderWaiting]+t.Running() == 0 }
+
+func (b *Batch) state(t Tally) string {
+	switch {
+	case b.Closed != "":
+		return b.Closed
+	case t.ended():
+		return wire.BatchDone
+	case b.Gate() == wire.OrderWaitsSilent:
+		return wire.BatchPaused
+	}
+	return wire.BatchActive
+}
+
+// View returns what the API shows about the batch. The tally must count the current orders that the person may see.
+func (b *Batch) View(t Tally, by machine.By) wire.Batch {
+	v := wire.Batch{ID: b.ID, Submitter: b.Submitter, State: b.state(t), Pacing: b.Pacing, Size: t.Counts.All, Round: b.Round,
+		SubmittedAt: wire.Time{Time: b.SubmittedAt}, Counts: t.Counts}
+	if b.SeesAll(by) {
+		v.Size = max(v.Size, b.Size)
+	}
+	if t.ended() {
+		v.EndedAt = wire.TimeOf(t.LastEnd)
+	}
+	return v
+}

@@ -1,0 +1,131 @@
+package order
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// Terms are the facts about an order that a planed without batches does not know. Such a planed drops unknown fields
+// when it rewrites an Order, so stores keep the Terms as a separate record, in this JSON format. They are zero for an
+// order that such a planed has accepted.
+type Terms struct {
+	Machine     string `json:"machine,omitempty"`
+	Batch       string `json:"batch,omitempty"` // the ID of the batch
+	BatchNumber uint64 `json:"batch_number,omitempty"`
+	Round       int    `json:"round,omitempty"`
+	Retried     bool   `json:"retried,omitempty"` // a later round has replaced the order
+	Open        bool   `json:"open,omitempty"`    // the order is included in Batch.Open
+
+	// Guarded means that a planed without batches must not hand out the order.
+	Guarded   bool      `json:"guarded,omitempty"`
+	InTurn    bool      `json:"in_turn,omitempty"`
+	Repair    bool      `json:"repair,omitempty"`
+	NotBefore time.Time `json:"not_before,omitzero"`
+	RetryAt   time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of a guarded order
+
+	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
+	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
+
+	// A name can pass to another person. Order.Submitter is the person who had the name at NamedAt, and Order.Owner is
+	// the person who had it at OwnedAt.
+	NamedAt time.Time `json:"named_at,omitzero"`
+	OwnedAt time.Time `json:"owned_at,omitzero"`
+	// Disowned means that the machine was transferred while it had the order. It must not get the order again.
+	Disowned bool `json:"disowned,omitempty"`
+
+	Holds string `json:"holds,omitempty"` // see Holds
+	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
+}
+
+// never is the stored RetryAt of a guarded order. A planed without batches skips such an order in a claim, but still
+// announces it, so that the machine asks again.
+var never = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// Stored returns the order as a store must write it, together with its Terms.
+func (o *Order) Stored() Order {
+	stored := *o
+	stored.Terms.RetryAt = time.Time{}
+	if o.Terms.Guarded && !o.Ended() {
+		stored.Terms.RetryAt = o.RetryAt
+		stored.RetryAt = never
+	}
+	return stored
+}
+
+// Attach completes an order that was read from a store. It reverses Stored.
+func (o *Order) Attach(t Terms) {
+	o.Terms = t
+	if o.RetryAt.Equal(never) {
+		o.RetryAt = t.RetryAt
+	}
+}
+
+// Attach completes an entry that was read from a store.
+func (e *Entry) Attach(t Terms) {
+	e.Terms = t
+	if e.Guarded {
+		e.RetryAt = t.RetryAt
+	}
+}
+
+// Unnoted reports whether a planed without batches has ended or reopened the order, so that its batch does not know.
+func (o *Order) Unnoted() bool { return o.Terms.BatchNumber != 0 && o.Terms.Open == o.Ended() }
+
+// Later returns the later of two times, in UTC.
+func Later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a.UTC()
+	}
+	return b.UTC()
+}
+
+// isPerson reports whether the caller is the person who had this name at that time.
+func isPerson(by machine.By, name string, at time.Time) bool {
+	return by.Person != "" && by.Person == name && !at.Before(by.Joined)
+}
+
+// SubmittedBy reports whether this person submitted the order, and not an earlier person with the same name.
+func (o *Order) SubmittedBy(by machine.By) bool {
+	return isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt))
+}
+
+// Sees reports whether a person is allowed to see the order, and to cancel it.
+func (o *Order) Sees(by machine.By) bool {
+	return by.Owner || o.SubmittedBy(by) || isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
+}
+
+// Signs says whether the two persons who want the same order ID have a key among the machine's signers.
+type Signs struct{ Holder, Newcomer bool }
+
+// Yields reports whether the order gives up its ID to the order of another person. Anybody can submit an order for any
+// machine, so without this rule anybody could use up the IDs that the machine's signers need.
+func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
+	if o.SubmittedBy(by) || !o.StartedAt.IsZero() {
+		return false
+	}
+	switch o.StateAt(now) {
+	case wire.OrderRefused:
+		return true
+	case wire.OrderCancelled, wire.OrderExpired:
+		return o.Claims == 0 || !signs.Holder // the machine may have started a signer's order that it has claimed
+	case wire.OrderWaiting:
+		return !signs.Holder && (signs.Newcomer || o.Sees(by))
+	}
+	return false
+}
+
+// displaced separates an ID from the suffix that GiveUpID adds. No valid ID contains it.
+const displaced = "~"
+
+// GiveUpID changes the ID under which an ended order is stored, so that another order can have it.
+func (o *Order) GiveUpID() { o.ID += displaced + strconv.FormatUint(o.Number, 10) }
+
+// GivenID returns the ID with which the order was submitted.
+func (o *Order) GivenID() string {
+	id, _, _ := strings.Cut(o.ID, displaced)
+	return id
+}

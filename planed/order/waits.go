@@ -1,0 +1,130 @@
+package order
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// Holds returns the Claim.Holds that the machine sent last. A store keeps it in the Terms of the oldest waiting order,
+// so that it ends with the orders that it explains.
+func Holds(queue []Entry) string {
+	for i := range queue {
+		if e := &queue[i]; !e.Claimed && e.Terms.Holds != "" {
+			return e.Terms.Holds
+		}
+	}
+	return ""
+}
+
+// Remember updates the terms in the queue so that Holds returns this reason. It returns the entries that it changed.
+func Remember(queue []Entry, holds string) (changed []Entry) {
+	for i := range queue {
+		e := &queue[i]
+		if e.Claimed {
+			continue
+		}
+		if e.Terms.Holds != holds {
+			e.Terms.Holds = holds
+			changed = append(changed, *e)
+		}
+		holds = ""
+	}
+	return changed
+}
+
+// behind reports whether another order of the machine must end before this one can start.
+func behind(queue []Entry, own *Entry, now time.Time) bool {
+	if own.Terms.Repair {
+		return false
+	}
+	for i := range queue {
+		e := &queue[i]
+		if e.Number == own.Number {
+			continue
+		}
+		sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
+		before := e.inLine(now) && (e.Claimed || e.Number < own.Number)
+		if sameLine && before || e.Claimed && (e.Alone || own.Alone) {
+			return true
+		}
+	}
+	return false
+}
+
+// Explain sets o.Waits for a waiting order in this queue.
+func (o *Order) Explain(queue []Entry, now time.Time) {
+	o.Waits = nil
+	i := slices.IndexFunc(queue, func(e Entry) bool { return e.Number == o.Number })
+	if i < 0 {
+		return
+	}
+	e := &queue[i]
+	if holds := Holds(queue); holdsBack(holds, e.Terms) {
+		o.Waits = append(o.Waits, holds)
+	}
+	if e.early(now) {
+		o.Waits = append(o.Waits, wire.OrderNotBefore)
+	}
+	if e.Gate != "" {
+		o.Waits = append(o.Waits, e.Gate)
+	}
+	if behind(queue, e, now) {
+		o.Waits = append(o.Waits, wire.OrderWaitsTurn)
+	}
+}
+
+// waitsFor returns why the machine cannot start the order now.
+func (o *Order) waitsFor(m *wire.Machine) (codes []string) {
+	add := func(code string) {
+		if code != "" && !slices.Contains(codes, code) {
+			codes = append(codes, code)
+		}
+	}
+	if m != nil {
+		switch {
+		case m.Lifecycle.State == wire.LifecycleStopped:
+			add(wire.LifecycleStopped)
+		case m.Presence != wire.Present:
+			add(m.Presence)
+		}
+		if m.CloneSuspected {
+			add(wire.OrderWaitsClone)
+		}
+		for _, b := range m.Readiness.Blockers {
+			if b.Severity == wire.SeverityBlock && wire.HoldsOrders(b.Code) && holdsBack(b.Code, o.Terms) {
+				add(b.Code)
+			}
+		}
+	}
+	add(o.Blocker)
+	for _, code := range o.Waits {
+		add(code)
+	}
+	if m != nil && len(codes) == 0 {
+		add(wire.OrderWaitsCheck)
+	}
+	return codes
+}
+
+// Overdue reports whether the order is stuck if its machine is present and holds it back (see Stuck).
+func (o *Order) Overdue(now time.Time) bool {
+	if o.State == wire.OrderRunning {
+		return o.Code == wire.OrderSurvivors
+	}
+	return o.StateAt(now) == wire.OrderWaiting && now.Sub(Later(o.SubmittedAt, o.Terms.NotBefore)) >= wire.StuckAfter
+}
+
+// Stuck reports whether the order needs a person's attention: see wire.Overview.StuckOrders. An order that its batch
+// holds back is not stuck, whatever else it waits for.
+func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
+	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.Overdue(now) {
+		return false
+	}
+	if o.State == wire.OrderRunning {
+		return true
+	}
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent}
+	return !slices.ContainsFunc(o.waitsFor(m), func(code string) bool { return slices.Contains(planned, code) })
+}

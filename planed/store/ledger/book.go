@@ -1,0 +1,285 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// book holds the batches that one operation uses, so that each is read, reviewed and written once. In a transaction,
+// transact writes the changed batches at the end. In a snapshot, the changes only make the result correct, and
+// book.stale names the batches that a transaction should update.
+type book struct {
+	Reader
+	opened   time.Time                // see order.Order.Silent
+	put      func(*order.Order) error // takes note of an order that a planed without batches has changed
+	batches  map[uint64]*order.Batch  // nil for a batch that does not exist
+	reviewed map[uint64]bool
+	changed  map[uint64]bool
+	leftover map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
+	failed   []*order.Batch  // the batches that have failed in this operation
+	latest   time.Time       // the latest end of an order that was noted
+}
+
+// readBook returns the book for a snapshot.
+func (s *Ledger) readBook(t Reader) *book {
+	b := &book{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
+		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}}
+	b.put = func(o *order.Order) error {
+		_, err := b.note(o)
+		return err
+	}
+	return b
+}
+
+// bookOf returns the book of a transaction.
+func (s *Ledger) bookOf(t *tx) *book {
+	if t.book == nil {
+		t.book = s.readBook(t.Tx)
+		t.book.put = func(o *order.Order) error { return s.putOrder(t, o) }
+	}
+	return t.book
+}
+
+// stale returns the batches whose records, or whose orders, are behind what the book knows.
+func (b *book) stale() []uint64 {
+	return slices.AppendSeq(slices.Collect(maps.Keys(b.changed)), maps.Keys(b.leftover))
+}
+
+func batchKey(submitter, id string) []byte { return []byte(id + "/" + submitter) }
+
+func memberKey(batch uint64, machine string) []byte { return append(SeqKey(batch), machine...) }
+
+func decodeBatch(number, v []byte) (*order.Batch, error) {
+	if len(number) != 8 {
+		return nil, errors.New("the key of a batch is damaged")
+	}
+	b := &order.Batch{Number: binary.BigEndian.Uint64(number)}
+	if err := json.Unmarshal(v, b); err != nil {
+		return nil, fmt.Errorf("cannot read batch %d: %s", b.Number, err)
+	}
+	return b, nil
+}
+
+// batch returns nil if there is no such batch.
+func (b *book) batch(number uint64) (batch *order.Batch, err error) {
+	batch, known := b.batches[number]
+	if known || number == 0 {
+		return batch, nil
+	}
+	if v := b.Get(Batches, SeqKey(number)); v != nil {
+		if batch, err = decodeBatch(SeqKey(number), v); err != nil {
+			return nil, err
+		}
+	}
+	b.batches[number] = batch
+	return batch, nil
+}
+
+// named returns a person's batch with this ID, or nil.
+func (b *book) named(submitter, id string) (*order.Batch, error) {
+	number := b.Get(BatchIDs, batchKey(submitter, id))
+	if len(number) != 8 {
+		return nil, nil
+	}
+	return b.batch(binary.BigEndian.Uint64(number))
+}
+
+// currentOrder returns a machine's current order in a batch, or nil.
+func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) {
+	number := t.Get(BatchOrders, memberKey(batch, machine))
+	if number == nil {
+		return nil, nil
+	}
+	o, err := orderAt(t, number)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, nil
+	}
+	return o, err
+}
+
+// note tells an order's batch that the order has changed.
+func (b *book) note(o *order.Order) ([]audit.Event, error) {
+	batch, err := b.batch(o.Terms.BatchNumber)
+	if batch == nil {
+		return nil, err
+	}
+	open := batch.Closed == ""
+	events := batch.Note(o)
+	if open && batch.Closed != "" {
+		b.failed = append(b.failed, batch)
+	}
+	b.changed[batch.Number] = true
+	b.latest = order.Later(b.latest, o.EndedAt)
+	return events, nil
+}
+
+// review compares the orders in flight with their records, and finds out which machines are silent. Batch.Gate is
+// correct only afterwards.
+func (b *book) review(batch *order.Batch, now time.Time) error {
+	if b.reviewed[batch.Number] {
+		return nil
+	}
+	b.reviewed[batch.Number] = true
+	var numbers []uint64
+	for _, p := range batch.Flight {
+		numbers = append(numbers, p.Number)
+	}
+	b.PrefetchKeys(Orders, numberKeys(numbers))
+	// Thousands of orders can be in flight, so decode only those that their machines do not have any more.
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool {
+		v := b.Get(Orders, SeqKey(n))
+		return bytes.Contains(v, []byte(`"state":"running"`)) || bytes.Contains(v, []byte(`"state":"claimed"`))
+	})
+	returned, err := ordersAt(b, numbers)
+	if err != nil {
+		return err
+	}
+	for _, o := range returned {
+		if err := b.put(o); err != nil {
+			return err
+		}
+	}
+	b.PrefetchRenewals(batch.Overdue(now))
+	if batch.Listen(b.Renewed, now, b.opened) {
+		b.changed[batch.Number] = true
+	}
+	return nil
+}
+
+// pacedQueue returns a machine's queue, with what the batches say about each order.
+func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) {
+	queue, err := QueueOf(b, machine)
+	if err != nil {
+		return nil, err
+	}
+	var numbers []uint64
+	for i := range queue {
+		if n := queue[i].Terms.BatchNumber; n != 0 {
+			numbers = append(numbers, n)
+		}
+	}
+	b.PrefetchKeys(Batches, numberKeys(numbers))
+	for i := range queue {
+		e := &queue[i]
+		batch, err := b.batch(e.Terms.BatchNumber)
+		if err != nil {
+			return nil, err
+		}
+		if batch == nil {
+			continue
+		}
+		if err := b.review(batch, now); err != nil {
+			return nil, err
+		}
+		e.Small = batch.Small()
+		e.Closed = batch.Closed != ""
+		switch {
+		case !e.Closed:
+			e.Gate = batch.Gate()
+		case !e.Claimed:
+			e.Gate = wire.OrderBatchFailed
+			b.leftover[batch.Number] = true
+		}
+	}
+	return queue, nil
+}
+
+// describe fills in what a view of these orders needs besides their records: when their machines last reported, and for
+// what they wait.
+func (b *book) describe(orders []*order.Order, now time.Time) error {
+	recallOrders(b, orders)
+	waiting := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.State != wire.OrderWaiting })
+	if _, err := prefetchQueues(b, machinesOf(waiting)); err != nil {
+		return err
+	}
+	var batches []uint64
+	for _, o := range waiting {
+		batches = append(batches, o.Terms.BatchNumber)
+	}
+	b.PrefetchKeys(Batches, numberKeys(batches))
+	queues := map[string][]order.Entry{}
+	for _, o := range waiting {
+		if queues[o.Machine] == nil {
+			queue, err := b.pacedQueue(o.Machine, now)
+			if err != nil {
+				return err
+			}
+			queues[o.Machine] = queue
+		}
+		o.Explain(queues[o.Machine], now)
+	}
+	return nil
+}
+
+// members returns the current order of each machine of a batch.
+func members(t Reader, batch uint64) ([]*order.Order, error) {
+	numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
+	if err != nil {
+		return nil, err
+	}
+	return ordersAt(t, numbers)
+}
+
+// tally counts the current orders of a batch that a person may see.
+func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Tally, error) {
+	tally := order.NewTally()
+	if err := b.review(batch, now); err != nil {
+		return tally, err
+	}
+	orders, err := members(b, batch.Number)
+	if err != nil {
+		return tally, err
+	}
+	recallOrders(b, orders)
+	for _, o := range orders {
+		if o.Unnoted() || o.State == wire.OrderWaiting && batch.Closed != "" {
+			b.leftover[batch.Number] = true
+		}
+		if o.Sees(by) {
+			tally.Add(o, now, b.opened)
+		}
+	}
+	return tally, nil
+}
+
+// putBatches writes the batches that a transaction has changed. It records the result of a batch whose last order has
+// ended, and deletes a batch whose last order is gone.
+func (s *Ledger) putBatches(t *tx) error {
+	for _, number := range slices.Sorted(maps.Keys(t.book.changed)) {
+		b := t.book.batches[number]
+		if b.Machines == 0 {
+			t.dropBatch(b)
+			continue
+		}
+		if b.Open == 0 && b.Result == nil {
+			now := order.Later(t.book.latest, b.SubmittedAt)
+			tally, err := t.book.tally(b, machine.By{Owner: true}, now)
+			if err != nil {
+				return err
+			}
+			t.Append(b.Finish(tally, now)...)
+		}
+		t.Put(Batches, SeqKey(number), mustJSON(b))
+	}
+	return nil
+}
+
+func (t *tx) dropBatch(b *order.Batch) {
+	t.Delete(Batches, SeqKey(b.Number))
+	// A later person with the submitter's name can have a batch with the same ID.
+	if key := batchKey(b.Submitter, b.ID); bytes.Equal(t.Get(BatchIDs, key), SeqKey(b.Number)) {
+		t.Delete(BatchIDs, key)
+	}
+}

@@ -1,0 +1,211 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// changeOrders applies a change to orders. If the change ends them, the caller must call requeue for their
+// machines.
+func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order) []audit.Event) error {
+	prefetchOrders(t, entryKeys(all))
+	for _, e := range all {
+		o, err := orderAt(t.Tx, SeqKey(e.Number))
+		if err != nil {
+			return err
+		}
+		events := change(o)
+		if err := s.putOrder(t, o, events...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endOpen ends a machine's unfinished orders that match the predicate, and returns how many it ended.
+func (s *Ledger) endOpen(t *tx, machine string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (int, error) {
+	queue, err := QueueOf(t.Tx, machine)
+	if queue = slices.DeleteFunc(queue, func(e order.Entry) bool { return !is(e) }); err != nil || len(queue) == 0 {
+		return 0, err
+	}
+	return len(queue), errors.Join(s.changeOrders(t, queue, end), s.requeue(t, machine))
+}
+
+// endAll is like endOpen for several machines.
+func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end func(*order.Order) []audit.Event) (total int, err error) {
+	keys, err := prefetchQueues(t, machines)
+	if err != nil {
+		return 0, err
+	}
+	t.PrefetchKeys(Orders, keys)
+	for _, machine := range slices.Compact(slices.Clone(machines)) {
+		n, err := s.endOpen(t, machine, is, end)
+		if total += n; err != nil {
+			return total, err
+		}
+	}
+	return total, nil
+}
+
+// findOpen returns the machine of each unfinished order that matches the predicate. If submitter is not empty,
+// the store may skip the orders of others.
+func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines []string, err error) {
+	var page []order.Entry
+	var pageMachines []string
+	sift := func() error {
+		err := attachTerms(t, page)
+		for i, e := range page {
+			if is(e) {
+				machines = append(machines, pageMachines[i])
+			}
+		}
+		page, pageMachines = page[:0], pageMachines[:0]
+		return err
+	}
+	err = t.Scan(OpenOrders, Range{Hint: []byte(submitter)}, func(k, v []byte) error {
+		machine, e, err := DecodeOpen(k, v)
+		if err != nil || submitter != "" && e.Submitter != submitter {
+			return err
+		}
+		page, pageMachines = append(page, e), append(pageMachines, machine)
+		if len(page) < orderPage {
+			return nil
+		}
+		return sift()
+	})
+	if err == nil {
+		err = sift()
+	}
+	return machines, err
+}
+
+// endLeftBehind cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
+// or removing the person.
+func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
+	machines, err := findOpen(t, c.Name, waitingOf(c.Name))
+	if err != nil {
+		return 0, err
+	}
+	return s.endAll(t, machines, waitingOf(c.Name), lockedOut(c))
+}
+
+// orderPage is how many orders a search reads ahead.
+const orderPage = 512
+
+// perGroup is the approximate number of orders or logs that one cleanup transaction handles.
+const perGroup = 200
+
+// endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small
+// transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
+// predicate. If submitter is not empty, the predicate must select only that person's orders.
+func (s *Ledger) endMany(ctx context.Context, submitter string, selects func(Reader) func(order.Entry) bool,
+	end func(*order.Order) []audit.Event) (total int, err error) {
+	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, submitter, selects(t)) })
+	for group := range slices.Chunk(machines, perGroup) {
+		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endAll(t, group, selects(t), end) })
+		if total += n; err != nil {
+			return total, err
+		}
+	}
+	return total, err
+}
+
+// fixed adapts a predicate for endMany. Use it if the predicate does not depend on the store.
+func fixed(is func(order.Entry) bool) func(Reader) func(order.Entry) bool {
+	return func(Reader) func(order.Entry) bool { return is }
+}
+
+// CancelOrder implements store.Orders.
+func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine.By, now time.Time) (*order.Order, error) {
+	return doFor(ctx, s, func(t *tx) (*order.Order, error) {
+		by, err := t.caller(by)
+		if err != nil {
+			return nil, err
+		}
+		o, err := orderOf(t.Tx, machine, id)
+		if err != nil {
+			return nil, err
+		}
+		if !o.Sees(by) {
+			return nil, store.ErrNotFound
+		}
+		events, err := recallOrder(t, o).Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
+		if err != nil || len(events) == 0 {
+			return o, err
+		}
+		return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, machine))
+	})
+}
+
+// transferOrders updates the orders of a machine that is being transferred. It cancels the waiting ones, or
+// keeps them for the new owner if ch.KeepOrders is true. The new owner sees all orders that remain.
+func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
+	if !ch.KeepOrders {
+		_, err := s.endOpen(t, r.ID, func(e order.Entry) bool { return !e.Claimed },
+			func(o *order.Order) []audit.Event { return o.End(wire.OrderOwnerChanged, ch.By.Actor, ch.At) })
+		if err != nil {
+			return err
+		}
+	}
+	owner, _, err := get[personRecord](t, Persons, r.Owner)
+	if err != nil {
+		return err
+	}
+	queue, err := QueueOf(t, r.ID)
+	if err != nil {
+		return err
+	}
+	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
+		o.Owner = r.Owner
+		o.Terms.OwnedAt = order.Later(ch.At, owner.CreatedAt)
+		if !ch.KeepOrders {
+			o.Terms.Disowned = true
+			t.Delete(sealedTable(o), SeqKey(o.Number)) // a planed without batches does not read Disowned
+		}
+		return nil
+	})
+}
+
+// revoked returns the code for cancelling an order whose token or key was removed, and otherwise "".
+func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
+	if terms.Token != "" && t.Get(Tokens, []byte(terms.Token)) == nil {
+		return wire.OrderTokenRemoved, nil
+	}
+	if terms.Key == "" {
+		return "", nil
+	}
+	key, _, err := get[keyRecord](t, Keys, terms.Key)
+	if err != nil || key.Person == submitter {
+		return "", err
+	}
+	return wire.OrderKeyRemoved, nil
+}
+
+// endRevoked cancels the waiting orders whose token or key was removed, and returns how many it cancelled. An empty
+// submitter selects all persons. It ignores errors, because ClaimOrder hands out no such order.
+func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now time.Time) int {
+	selects := func(t Reader) func(order.Entry) bool {
+		return func(e order.Entry) bool {
+			if e.Claimed || submitter != "" && e.Submitter != submitter {
+				return false
+			}
+			code, _ := revoked(t, e.Submitter, e.Terms)
+			return code != ""
+		}
+	}
+	n, _ := s.endMany(ctx, submitter, selects, func(o *order.Order) []audit.Event {
+		if o.Terms.Token != "" {
+			return o.End(wire.OrderTokenRemoved, actor, now)
+		}
+		return o.End(wire.OrderKeyRemoved, actor, now)
+	})
+	return n
+}

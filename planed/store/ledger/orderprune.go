@@ -1,0 +1,243 @@
+package ledger
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/order"
+)
+
+// pruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
+// batches that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
+func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
+	s.endMany(ctx, "", fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
+		func(o *order.Order) []audit.Event { return o.Expire(now) })
+	s.endMany(ctx, "", waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+	s.endRevoked(ctx, "", "plane", now)
+	s.catchUpOpenBatches(ctx, now)
+	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
+	s.dropTerms(ctx, now)
+	s.inGroups(ctx, func(t *tx) (int, error) { return t.dropInvitations(now) })
+}
+
+// catchUpOpenBatches calls catchUp for each batch that has no result.
+func (s *Ledger) catchUpOpenBatches(ctx context.Context, now time.Time) {
+	open, _ := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
+		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
+			if !bytes.Contains(v, []byte(`"result":`)) {
+				numbers = append(numbers, binary.BigEndian.Uint64(k))
+			}
+			return nil
+		})
+		return numbers, err
+	})
+	s.catchUpAll(ctx, open, now)
+}
+
+// dropTerms deletes the terms of the orders whose records are gone, and takes these orders out of their batches. It is
+// separate from dropOrders because a planed without batches deletes records, too.
+func (s *Ledger) dropTerms(ctx context.Context, now time.Time) {
+	orphans, _ := view(ctx, s, func(t Reader) ([]uint64, error) { return orphanedTerms(t, now) })
+	for group := range slices.Chunk(orphans, perGroup) {
+		s.do(ctx, func(t *tx) error {
+			t.PrefetchKeys(OrderTerms, numberKeys(group))
+			for _, number := range group {
+				if err := s.dropOrphan(t, number); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+}
+
+func orphanedTerms(t Reader, now time.Time) (orphans []uint64, err error) {
+	var old []uint64
+	err = each(t, OrderTerms, func(k string, terms order.Terms) error {
+		if age := now.Sub(terms.NamedAt); age >= 0 && age < order.KeptFor { // as in dropOrders
+			return errEnough
+		}
+		old = append(old, binary.BigEndian.Uint64([]byte(k)))
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return nil, err
+	}
+	for group := range slices.Chunk(old, orderPage) {
+		t.PrefetchKeys(Orders, numberKeys(group))
+		for _, number := range group {
+			if t.Get(Orders, SeqKey(number)) == nil {
+				orphans = append(orphans, number)
+			}
+		}
+	}
+	return orphans, nil
+}
+
+func (s *Ledger) dropOrphan(t *tx, number uint64) error {
+	terms, err := termsAt(t, number)
+	if err != nil {
+		return err
+	}
+	t.Delete(OrderTerms, SeqKey(number))
+	t.Delete(GuardedOrders, SeqKey(number))
+	t.Delete(OrderStops, openKey(terms.Machine, number))
+	b, err := s.bookOf(t).batch(terms.BatchNumber)
+	if b == nil {
+		return err
+	}
+	key := memberKey(b.Number, terms.Machine)
+	current := bytes.Equal(t.Get(BatchOrders, key), SeqKey(number))
+	if current {
+		t.Delete(BatchOrders, key)
+	}
+	b.Forget(number, terms, current)
+	t.book.changed[b.Number] = true
+	return nil
+}
+
+// dropInvitations deletes the records in Invited that have no effect any more.
+func (t *tx) dropInvitations(now time.Time) (int, error) {
+	var over [][]byte
+	err := t.Scan(Invited, Range{}, func(k, v []byte) error {
+		if len(over) == perGroup {
+			return errEnough
+		}
+		if !invitedAt(v, now) {
+			over = append(over, bytes.Clone(k))
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return 0, err
+	}
+	for _, k := range over {
+		t.Delete(Invited, k)
+	}
+	return len(over), nil
+}
+
+// waitingOfLocked selects the waiting orders whose submitter is locked.
+func waitingOfLocked(t Reader) func(order.Entry) bool {
+	locked := map[string]bool{}
+	each(t, Persons, func(name string, r personRecord) error { // on an error, the orders of persons not yet read stay waiting
+		locked[name] = r.locked()
+		return nil
+	})
+	return func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] }
+}
+
+// VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
+// the backup. It returns how many it ended.
+func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
+	return s.endMany(ctx, "", fixed(func(order.Entry) bool { return true }),
+		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
+}
+
+// dropOrders deletes the records of orders that ended long ago.
+func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
+	var old []*order.Order
+	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
+		o, err := decodeOrder(k, v)
+		if err != nil {
+			return err
+		}
+		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
+		// stop at a negative age, which only means that the clock was set back.
+		if age := now.Sub(o.SubmittedAt); age >= 0 && age < order.KeptFor || len(old) == perGroup {
+			return errEnough
+		}
+		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {
+			old = append(old, o)
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return 0, err
+	}
+	for _, o := range old {
+		t.Delete(Orders, SeqKey(o.Number))
+		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
+	}
+	return len(old), nil
+}
+
+// VerifyOrders checks that each order is consistent with the ID index and with its machine's queue.
+func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error {
+	open := 0
+	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		o, err := decodeOrder(k, v)
+		if err != nil {
+			say("order: %s", err)
+			return nil
+		}
+		if !bytes.Equal(t.Get(OrderIDs, orderKey(o.Machine, o.ID)), k) {
+			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
+		}
+		queued := t.Get(OpenOrders, openKey(o.Machine, o.Number)) != nil
+		if queued {
+			open++
+		}
+		if queued == o.Ended() {
+			say("order %s on machine %s is %s, which contradicts the machine's queue", o.ID, o.Machine, o.State)
+		}
+		return nil
+	})
+	n := 0
+	err = cmp.Or(err, t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }))
+	if err == nil && n != open {
+		say("the queues list %d orders, but only %d of them have a record", n, open)
+	}
+	return cmp.Or(err, verifyBatches(ctx, t, say))
+}
+
+// verifyBatches checks that the numbers in each batch agree with the terms of its orders. It does not compare them with
+// the orders' states, which a planed without batches changes on its own.
+func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) error {
+	open := map[uint64]int{}
+	err := t.Scan(OrderTerms, Range{}, func(k, v []byte) error {
+		var terms order.Terms
+		if err := json.Unmarshal(v, &terms); err != nil {
+			say("cannot read the terms of order %x: %s", k, err)
+		}
+		if terms.Open {
+			open[terms.BatchNumber]++
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	err = t.Scan(Batches, Range{}, func(k, v []byte) error {
+		b, err := decodeBatch(k, v)
+		if err != nil {
+			say("batch: %s", err)
+			return nil
+		}
+		current, err := numbersUnder(t, BatchOrders, k)
+		if err != nil {
+			say("batch %s of %s: %s", b.ID, b.Submitter, err)
+		}
+		if len(current) != b.Machines || open[b.Number] != b.Open {
+			say("batch %s of %s counts %d machines and %d unfinished orders, but has %d and %d",
+				b.ID, b.Submitter, b.Machines, b.Open, len(current), open[b.Number])
+		}
+		delete(open, b.Number)
+		return ctx.Err()
+	})
+	if err == nil && len(open) > 0 {
+		say("%d batches have unfinished orders, but no record", len(open))
+	}
+	return err
+}

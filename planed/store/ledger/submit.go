@@ -1,0 +1,302 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// SubmitOrder implements store.Orders.
+func (s *Ledger) SubmitOrder(ctx context.Context, sub *wire.OrderSubmission, by machine.By, now time.Time) (*order.Order, bool, error) {
+	results, err := s.submit(ctx, &wire.BatchSubmission{ID: sub.ID, Orders: []wire.OrderSubmission{*sub}}, true, by, now)
+	if err != nil {
+		return nil, false, err
+	}
+	r := results[0]
+	return r.Order, r.Err == nil && !r.Known, r.Err
+}
+
+// SubmitBatch implements store.Orders.
+func (s *Ledger) SubmitBatch(ctx context.Context, sub *wire.BatchSubmission, by machine.By, now time.Time) ([]store.OrderResult, error) {
+	return s.submit(ctx, sub, false, by, now)
+}
+
+// submission is the transaction that adds orders to a batch.
+type submission struct {
+	*wire.BatchSubmission
+	ledger     *Ledger
+	t          *tx
+	by         machine.By
+	now        time.Time
+	batch      *order.Batch // its number is 0 until it has an order
+	token, key string       // see order.Terms
+	last       uint64       // the highest number of an order
+	rows       map[string]*machine.Row
+}
+
+// submit adds orders to a batch. If anyPacing is true, they join an existing batch whatever its pacing is.
+func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacing bool, by machine.By, now time.Time) ([]store.OrderResult, error) {
+	return doFor(ctx, s, func(t *tx) (results []store.OrderResult, err error) {
+		own := *sub
+		n := &submission{BatchSubmission: &own, ledger: s, t: t, now: now}
+		if err := n.begin(by, anyPacing); err != nil {
+			return nil, err
+		}
+		before := n.last
+		var orders []*order.Order
+		for i := range sub.Orders {
+			result, err := n.add(&sub.Orders[i])
+			if err != nil {
+				return nil, err
+			}
+			results = append(results, result)
+			if result.Order != nil {
+				orders = append(orders, result.Order)
+			}
+		}
+		if n.last != before {
+			t.SetCounter(Orders, n.last)
+		}
+		return results, t.book.describe(orders, now)
+	})
+}
+
+// begin checks the caller and the batch, and reads what the orders need.
+func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
+	if n.by, err = n.t.caller(by); err != nil {
+		return err
+	}
+	if err := n.readCredential(); err != nil {
+		return err
+	}
+	book := n.ledger.bookOf(n.t)
+	if n.batch, err = book.named(by.Person, n.ID); err != nil {
+		return err
+	}
+	if n.batch == nil || !n.batch.SubmittedBy(n.by) {
+		n.batch = order.NewBatch(n.BatchSubmission, n.by, n.now)
+	}
+	if anyPacing {
+		n.Pacing = n.batch.Pacing
+	}
+	if err := n.batch.Accepts(n.BatchSubmission); err != nil {
+		return err
+	}
+	if err := book.review(n.batch, n.now); err != nil {
+		return err
+	}
+	n.last = n.t.Counter(Orders)
+	return n.prefetch()
+}
+
+// readCredential finds the token, or the key of the login, with which the person submits.
+func (n *submission) readCredential() error {
+	if n.by.Session.IsZero() {
+		return nil
+	}
+	session, isSession, err := get[sessionRecord](n.t, Sessions, n.by.Session.Hex())
+	if isSession {
+		n.key = session.Key
+	} else {
+		n.token = n.by.Session.Hex()
+	}
+	return err
+}
+
+func (n *submission) prefetch() (err error) {
+	var machines []string
+	var ids, current [][]byte
+	for _, o := range n.Orders {
+		machines = append(machines, o.Machine)
+		ids = append(ids, orderKey(o.Machine, o.ID))
+		current = append(current, memberKey(n.batch.Number, o.Machine))
+	}
+	if n.rows, err = n.t.Machines(machines); err != nil {
+		return err
+	}
+	prefetchTargets(n.t, OrderIDs, ids)
+	if n.batch.Number != 0 {
+		prefetchTargets(n.t, BatchOrders, current)
+	}
+	keys, err := prefetchQueues(n.t, slices.DeleteFunc(machines, func(id string) bool { return n.rows[id] == nil }))
+	if slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.Replaces != "" }) {
+		n.t.PrefetchKeys(Orders, keys)
+	}
+	return err
+}
+
+// add stores one order. A refusal is in the result, and has changed nothing.
+func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
+	r := n.rows[sub.Machine]
+	switch {
+	case r == nil:
+		return store.OrderResult{Err: store.ErrNotFound}, nil
+	case r.Deleted != nil:
+		return store.OrderResult{Err: &store.GoneError{Deleted: r.Gone()}}, nil
+	}
+	holder, err := orderOf(n.t, sub.Machine, sub.ID)
+	if err != nil && !errors.Is(err, store.ErrNotFound) {
+		return store.OrderResult{}, err
+	}
+	if holder != nil {
+		yields, err := n.yields(holder, r)
+		same := holder.Content == sub.Content && holder.Sees(n.by)
+		switch {
+		case err != nil:
+			return store.OrderResult{}, err
+		case same && (!yields || holder.StateAt(n.now) == wire.OrderWaiting):
+			return store.OrderResult{Order: holder, Known: true}, nil
+		case !yields:
+			return store.OrderResult{Err: order.ErrTaken}, nil
+		}
+	}
+	previous, err := n.previous(sub.Machine)
+	if err != nil {
+		return store.OrderResult{}, err
+	}
+	if previous != nil && (n.Round <= previous.Terms.Round || !wire.OrderEnded(previous.StateAt(n.now))) {
+		return store.OrderResult{Err: order.ErrInBatch}, nil
+	}
+	o := order.New(sub, n.by, r.Owner, n.now)
+	o.Terms.Token, o.Terms.Key = n.token, n.key
+	err = n.makeRoom(o)
+	if errors.As(err, new(*order.FullError)) {
+		return store.OrderResult{Err: err}, nil
+	}
+	if err == nil && holder != nil {
+		err = n.displace(holder.Number)
+	}
+	if err == nil && previous != nil {
+		err = n.markRetried(previous.Number)
+	}
+	if err != nil {
+		return store.OrderResult{}, err
+	}
+	return store.OrderResult{Order: o}, n.store(o, sub.Sealed)
+}
+
+// previous returns the order that the batch has for a machine, or nil.
+func (n *submission) previous(machine string) (*order.Order, error) {
+	if n.batch.Number == 0 {
+		return nil, nil
+	}
+	return currentOrder(n.t, n.batch.Number, machine)
+}
+
+// yields reports whether an order gives up its ID to this submission.
+func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
+	if holder.SubmittedBy(n.by) {
+		return false, nil
+	}
+	var signs order.Signs
+	for _, fingerprint := range r.Told.Signers {
+		key, _, err := get[keyRecord](n.t, Keys, fingerprint)
+		if err != nil {
+			return false, err
+		}
+		signs.Holder = signs.Holder || key.Person == holder.Submitter && holder.Submitter != n.by.Person
+		signs.Newcomer = signs.Newcomer || key.Person == n.by.Person
+	}
+	return holder.Yields(n.by, signs, n.now), nil
+}
+
+// closed reports whether the orders of this submission are stored as cancelled.
+func (n *submission) closed() bool { return n.batch.Closed != "" && n.Round <= n.batch.Round }
+
+// makeRoom checks the limits for a new order. It then ends the machine's expired orders, and those that the new one
+// replaces.
+func (n *submission) makeRoom(o *order.Order) error {
+	all, err := QueueOf(n.t, o.Machine)
+	if err != nil {
+		return err
+	}
+	var queue, over []order.Entry
+	held := n.t.Held(o.Submitter)
+	for _, e := range all {
+		if !e.Expired(n.now) {
+			queue = append(queue, e)
+			continue
+		}
+		over = append(over, e)
+		held.Plane -= e.Size
+		if e.Submitter == o.Submitter {
+			held.Submitter -= e.Size
+		}
+	}
+	var replaced []order.Entry
+	if !n.closed() {
+		if replaced, err = order.Admit(queue, o, n.by, held); err != nil {
+			return err
+		}
+	}
+	return errors.Join(
+		n.ledger.changeOrders(n.t, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
+		n.ledger.changeOrders(n.t, replaced, func(old *order.Order) []audit.Event { return old.End(wire.OrderReplaced, n.by.Actor, n.now) }))
+}
+
+// ended reads an order that must make way, and ends it if it still waits. Afterwards, its batch knows that it has ended.
+func (n *submission) ended(number uint64) (*order.Order, error) {
+	o, err := orderAt(n.t, SeqKey(number))
+	switch {
+	case err != nil:
+		return nil, err
+	case !o.Ended():
+		return o, n.ledger.putOrder(n.t, o, o.Withdraw(wire.OrderIDTaken, n.by.Actor, n.now)...)
+	case o.Unnoted():
+		return o, n.ledger.putOrder(n.t, o)
+	}
+	return o, nil
+}
+
+// displace frees the ID of another person's order. The record stays, so that its submitter can see what has happened.
+func (n *submission) displace(number uint64) error {
+	o, err := n.ended(number)
+	if err != nil {
+		return err
+	}
+	o.GiveUpID()
+	n.t.putRecords(o)
+	return n.t.Put(OrderIDs, orderKey(o.Machine, o.ID), SeqKey(number))
+}
+
+func (n *submission) markRetried(number uint64) error {
+	o, err := n.ended(number)
+	if err != nil {
+		return err
+	}
+	o.Terms.Retried = true
+	n.t.putTerms(number, o.Terms)
+	return nil
+}
+
+// store writes a new order, and creates the batch if this is its first one.
+func (n *submission) store(o *order.Order, sealed []byte) error {
+	t := n.t
+	n.last++
+	o.Number = n.last
+	number := SeqKey(o.Number)
+	if n.batch.Number == 0 {
+		n.batch.Number = o.Number
+		t.book.batches[o.Number] = n.batch
+		t.Put(BatchIDs, batchKey(o.Submitter, n.ID), number)
+		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
+	}
+	member := memberKey(n.batch.Number, o.Machine)
+	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, member) != nil, n.by)
+	events = append(events, o.Submitted(n.by))
+	t.Put(BatchOrders, member, number)
+	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
+	if n.batch.Closed == "" {
+		t.Put(sealedTable(o), number, sealed)
+	} else {
+		events = append(events, n.batch.Withdraw(o, n.now)...)
+	}
+	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.requeue(t, o.Machine))
+}

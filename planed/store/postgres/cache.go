@@ -1,0 +1,159 @@
+package postgres
+
+import (
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store/ledger"
+)
+
+// cache holds what one operation has read, prefetched and written, so that an operation on many orders needs few round
+// trips. It cannot be outdated in a snapshot, or while the operation holds the ledger lock, which every write to a
+// record takes. A renewal needs no lock, so one that arrives during the operation counts as arriving after it.
+type cache struct {
+	tables  map[ledger.Table]*records
+	renewed map[uint64]int64
+	held    *heldBy
+}
+
+// records is the known part of one table.
+type records struct {
+	values map[string][]byte // nil means that the record does not exist
+	// prefixes has the keys under each prefix that was read in full. The keys of deleted records can remain.
+	prefixes map[string]map[string]bool
+}
+
+// heldBy is a result of tx.Held.
+type heldBy struct {
+	order.Held
+	submitter string
+}
+
+func (h *heldBy) add(submitter string, size int64) {
+	if h == nil {
+		return
+	}
+	h.Plane += size
+	if submitter == h.submitter {
+		h.Submitter += size
+	}
+}
+
+func (c *cache) records(table ledger.Table) *records {
+	if c.tables == nil {
+		c.tables = map[ledger.Table]*records{}
+	}
+	if c.tables[table] == nil {
+		c.tables[table] = &records{values: map[string][]byte{}, prefixes: map[string]map[string]bool{}}
+	}
+	return c.tables[table]
+}
+
+// covering returns the key sets of the known prefixes of a key.
+func (r *records) covering(key []byte) (sets []map[string]bool) {
+	for n := 1; n <= len(key) && len(r.prefixes) > 0; n++ {
+		if set := r.prefixes[string(key[:n])]; set != nil {
+			sets = append(sets, set)
+		}
+	}
+	return sets
+}
+
+func (r *records) get(key []byte) (value []byte, known bool) {
+	value, known = r.values[string(key)]
+	return value, known || len(r.covering(key)) > 0
+}
+
+func (r *records) set(key, value []byte) {
+	r.values[string(key)] = value
+	for _, set := range r.covering(key) {
+		set[string(key)] = true
+	}
+}
+
+// scan does what tx.Scan does if the range is a known prefix. Otherwise, "done" is false.
+func (r *records) scan(in ledger.Range, f func(key, value []byte) error) (done bool, err error) {
+	set := r.prefixes[string(in.Prefix)]
+	if set == nil {
+		return false, nil
+	}
+	for _, key := range slices.Sorted(maps.Keys(set)) {
+		value := r.values[key]
+		if value == nil {
+			continue
+		}
+		if err := f([]byte(key), value); err != nil {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
+// The queries below look up each key in a subquery of its own. The server would otherwise choose a sequential scan
+// while the table is small, and keep using the cached plan after it has grown.
+
+func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
+	records := t.cache.records(table)
+	var unknown [][]byte
+	for _, key := range keys {
+		if _, known := records.get(key); !known {
+			unknown = append(unknown, key)
+			records.set(key, nil)
+		}
+	}
+	if len(unknown) == 0 {
+		return
+	}
+	var key, value []byte
+	t.query(`SELECT q.key, r.value FROM unnest($2::bytea[]) AS q (key),
+		LATERAL (SELECT value FROM record WHERE kind = $1 AND key = q.key LIMIT 1) r`,
+		args{table, unknown}, args{&key, &value}, func() error {
+			records.set(key, notNull(value))
+			return nil
+		})
+}
+
+func (t *tx) PrefetchPrefixes(table ledger.Table, prefixes [][]byte) {
+	records := t.cache.records(table)
+	var from, to [][]byte
+	for _, prefix := range prefixes {
+		if len(prefix) > 0 && records.prefixes[string(prefix)] == nil {
+			from, to = append(from, prefix), append(to, beyond(prefix))
+			records.prefixes[string(prefix)] = map[string]bool{}
+		}
+	}
+	if len(from) == 0 {
+		return
+	}
+	var key, value []byte
+	t.query(`SELECT r.key, r.value FROM unnest($2::bytea[], $3::bytea[]) AS q (low, high),
+		LATERAL (SELECT key, value FROM record WHERE kind = $1 AND key >= q.low AND key < q.high ORDER BY key) r`,
+		args{table, from, to}, args{&key, &value}, func() error {
+			records.set(key, notNull(value))
+			return nil
+		})
+}
+
+func (t *tx) PrefetchRenewals(numbers []uint64) {
+	if t.cache.renewed == nil {
+		t.cache.renewed = map[uint64]int64{}
+	}
+	var unknown []int64
+	for _, number := range numbers {
+		if _, known := t.cache.renewed[number]; !known {
+			unknown = append(unknown, int64(number))
+			t.cache.renewed[number] = 0
+		}
+	}
+	if len(unknown) == 0 {
+		return
+	}
+	var number uint64
+	var at int64
+	t.query(`SELECT q.number, r.at FROM unnest($1::bigint[]) AS q (number),
+		LATERAL (SELECT at FROM renewal WHERE number = q.number LIMIT 1) r`, args{unknown}, args{&number, &at}, func() error {
+		t.cache.renewed[number] = at
+		return nil
+	})
+}
