@@ -3,8 +3,9 @@
 // detects, and keeps them in memory. The check loop therefore never waits for a
 // probe (R17).
 //
-// Until every probe has returned a result, the readiness is unknown, which is not the same as "no blockers"
-// (R15). If a probe fails, its last result is kept. If agentd-probes fails, all last results are kept.
+// Until the probes have run once, the readiness is unknown, which is not the same as "no blockers" (R15). If a
+// probe fails, its last result is kept. If agentd-probes fails, all last results are kept. The blocker probe_failed
+// shows the failure, and the findings of the other probes count.
 package readiness
 
 import (
@@ -64,12 +65,12 @@ type Keeper struct {
 	numbersAt time.Time // when byProbe was last replaced; used only by Run's goroutine
 
 	mu       sync.Mutex
-	probed   bool // every probe has returned a result at least once
+	probed   bool // the probes have run at least once, with or without success
 	told     bool // Changed has been called since the probes first ran
 	byProbe  map[string][]wire.Blocker
 	own      []wire.Blocker
 	ownCodes []string // every blocker code that Own has returned; used only until the probes have run
-	failure  string
+	failures failures
 	blockers []wire.Blocker
 }
 
@@ -114,7 +115,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 	}
 }
 
-// blocked reports whether a probe has found a blocking problem or has not returned a result yet. It ignores the
+// blocked reports whether a probe has found a blocking problem or has failed. It ignores the
 // blockers that agentd itself detects, because they clear without a probe run.
 func (k *Keeper) blocked() bool {
 	k.mu.Lock()
@@ -124,7 +125,7 @@ func (k *Keeper) blocked() bool {
 			return true
 		}
 	}
-	return !k.probed
+	return !k.probed || k.failures.runs > 0
 }
 
 // sameButForNumbers reports whether two blockers differ at most in the numbers in their Detail texts.
@@ -165,33 +166,32 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 	k.takeOwn()
 	k.mu.Lock()
-	failure := ""
+	failed := map[string]string{}
+	unknown := false // a probe has failed that has never returned a result
 	if err != nil {
-		failure = err.Error()
+		failed[allProbes] = err.Error()
+		unknown = len(k.byProbe) == 0 || k.failures.unknown
 	} else {
-		found, complete := map[string][]wire.Blocker{}, true
+		found := map[string][]wire.Blocker{}
 		for _, p := range doc.Probes {
 			if p.OK {
 				found[p.Name] = p.Findings
 				continue
 			}
-			k.Log.Warn("a probe failed; keeping its last result", "probe", p.Name, "error", p.Error)
+			failed[p.Name] = p.Error
 			if last, ok := k.byProbe[p.Name]; ok {
 				found[p.Name] = last
 			} else {
-				complete = false
+				unknown = true
 			}
 		}
 		same := func(a, b []wire.Blocker) bool { return slices.EqualFunc(a, b, sameButForNumbers) }
 		if time.Since(k.numbersAt) >= numbersFor || !maps.EqualFunc(found, k.byProbe, same) {
 			k.byProbe, k.numbersAt = found, time.Now()
 		}
-		k.probed = k.probed || complete
 	}
-	if failure != "" && failure != k.failure {
-		k.Log.Warn("cannot run the probes; keeping their last results", "error", failure)
-	}
-	k.failure = failure
+	k.failures.note(k.Log, failed, unknown)
+	k.probed = true
 	k.mu.Unlock()
 	k.settle()
 }
@@ -220,7 +220,7 @@ func (k *Keeper) takeOwn() {
 }
 
 // settle merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
-// calls k.Changed if the codes or severities have changed, and also the first time that every probe has a result.
+// calls k.Changed if the codes or severities have changed, and also after the first run of the probes.
 func (k *Keeper) settle() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
@@ -229,6 +229,7 @@ func (k *Keeper) settle() {
 	}
 	now := &wire.Time{Time: time.Now()}
 	blockers := append([]wire.Blocker{}, k.own...)
+	blockers = append(blockers, k.failures.blockers()...)
 	for _, found := range k.byProbe {
 		for _, b := range found {
 			// If agentd and a probe report the same code, prefer agentd's blocker, which is more recent.

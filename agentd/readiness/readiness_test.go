@@ -53,8 +53,9 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 	} {
 		k, _, _ := keeper(t, script)
 		k.probe(t.Context())
-		if s, _ := k.Snapshot(); s != nil {
-			t.Errorf("%s: %+v", name, s)
+		blockers, probed := k.Blockers()
+		if !probed || len(blockers) != 1 || blockers[0].Code != codeProbeFailed || !blockers[0].Blocks() || wire.HoldsOrders(blockers[0].Code) {
+			t.Errorf("%s: probed %v, %+v", name, probed, blockers)
 		}
 	}
 	k, changed, _ := keeper(t, clean)
@@ -72,7 +73,7 @@ func TestOnlyOwnBlockersAreReportedBeforeProbes(t *testing.T) { // R15
 	k, _, write := keeper(t, "exit 1")
 	own := []wire.Blocker{{Code: "draining"}}
 	k.Own = func() []wire.Blocker { return own }
-	k.probe(t.Context())
+	k.Recheck()
 	if s, covers := k.Snapshot(); s == nil || len(s.Blockers) != 1 || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
@@ -91,17 +92,33 @@ func TestOnlyOwnBlockersAreReportedBeforeProbes(t *testing.T) { // R15
 func TestFailedProbeKeepsItsLastResult(t *testing.T) { // R30
 	k, changed, write := keeper(t, lingers)
 	k.probe(t.Context())
-	for _, script := range []string{"exit 1", `echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"no"}]}'`, "echo garbage"} {
+	write("exit 1")
+	k.probe(t.Context())
+	if got := codes(k); !slices.Equal(got, []string{"linger_disabled"}) || *changed != 1 {
+		t.Fatalf("after one failure: %v, %d changes", got, *changed)
+	}
+	for _, script := range []string{`echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"no"}]}'`, "echo garbage"} {
 		write(script)
 		k.probe(t.Context())
-		if got := codes(k); len(got) != 1 || got[0] != "linger_disabled" || *changed != 1 {
-			t.Fatalf("%s: %v, %d changes", script, got, *changed)
+		blockers, _ := k.Blockers()
+		if got := codes(k); !slices.Equal(got, []string{"linger_disabled", codeProbeFailed}) || blockers[1].Blocks() || *changed != 2 {
+			t.Fatalf("%s: %+v, %d changes", script, blockers, *changed)
 		}
 	}
 	write(clean)
 	k.probe(t.Context())
-	if got := codes(k); len(got) != 0 || *changed != 2 {
+	if got := codes(k); len(got) != 0 || *changed != 3 {
 		t.Fatalf("%v, %d changes", got, *changed)
+	}
+}
+
+func TestFindingsCountBesideFailedProbe(t *testing.T) { // R30
+	k, _, _ := keeper(t, `echo '{"schema":"fleet.findings/v1","probes":[{"name":"gpu","ok":false,"error":"no driver"},`+
+		`{"name":"host","ok":true,"findings":[{"code":"disk_floor"}]}]}'`)
+	k.probe(t.Context())
+	blockers, _ := k.Blockers()
+	if !slices.Equal(codes(k), []string{"disk_floor", codeProbeFailed}) || blockers[1].Detail != "the probe gpu failed: no driver" {
+		t.Errorf("%+v", blockers)
 	}
 }
 

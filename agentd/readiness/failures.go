@@ -1,0 +1,71 @@
+package readiness
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// codeProbeFailed is the code of the blocker that shows failed probes. It does not hold orders, because an order
+	// may be the only way to repair the probe.
+	codeProbeFailed = "probe_failed"
+	// allProbes stands for the name of a probe if agentd-probes itself has failed.
+	allProbes = ""
+	// maxFailureDetail is the maximum length of the blocker's text, in bytes.
+	maxFailureDetail = 400
+)
+
+// failures describes the probes that failed in the last run.
+type failures struct {
+	errors  map[string]string // by the name of the probe
+	unknown bool              // one of them has no earlier result
+	runs    int               // how many runs in a row have had a failure
+}
+
+// note records the failures of a run, and logs those that are new.
+func (f *failures) note(log hclog.Logger, errors map[string]string, unknown bool) {
+	for name, why := range errors {
+		switch last, known := f.errors[name]; {
+		case known && last == why:
+		case name == allProbes:
+			log.Warn("cannot run the probes; keeping their last results", "error", why)
+		default:
+			log.Warn("a probe failed; keeping its last result", "probe", name, "error", why)
+		}
+	}
+	f.errors, f.unknown = errors, unknown
+	f.runs++
+	if len(errors) == 0 {
+		f.runs = 0
+	}
+}
+
+// blockers returns the blocker probe_failed, or nothing. The machine must not look ready while a probe has never
+// returned a result (R15). Otherwise the blocker only warns, and not before the second failure, because a probe can
+// miss its deadline on a busy machine.
+func (f *failures) blockers() []wire.Blocker {
+	severity := wire.SeverityBlock
+	if !f.unknown {
+		if f.runs < 2 {
+			return nil
+		}
+		severity = wire.SeverityWarn
+	}
+	var reasons []string
+	for _, name := range slices.Sorted(maps.Keys(f.errors)) {
+		if name == allProbes {
+			reasons = append(reasons, f.errors[name])
+		} else {
+			reasons = append(reasons, "the probe "+name+" failed: "+f.errors[name])
+		}
+	}
+	detail := strings.Join(reasons, "; ")
+	detail = strings.ToValidUTF8(detail[:min(len(detail), maxFailureDetail)], "")
+	return []wire.Blocker{{Code: codeProbeFailed, Severity: severity, Detail: detail,
+		Remedy: "repair or remove the probe, and then run fleet probe MACHINE; orders start in the meantime"}}
+}
