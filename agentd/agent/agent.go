@@ -49,6 +49,7 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
@@ -237,6 +238,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 			next = action{kind: actionStop, reason: a.reason(), signal: true}
 			a.Log.Info("received a signal", "signal", sig.String(), "reason", next.reason)
+			a.sessions.NoteShutdown(shutdown.Underway)
 		case next = <-a.actions:
 		}
 		switch next.kind {
@@ -366,6 +368,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
+	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
 	a.sessions.Resume()

@@ -84,6 +84,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.Input, cfg.Script = o.Input, o.Script
 	cfg.TimeoutS = o.Timeout.Seconds()
 	cfg.Tied = o.ID != ""
+	cfg.Cgroup = m.cgroupOf(id)
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
 	if cfg.Dir, err = m.makeDir(rec); err != nil {

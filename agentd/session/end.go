@@ -90,7 +90,7 @@ func (m *Manager) Terminate(ctx context.Context, id string) error {
 	if err := shim.Mark(m.dirOf(id), shim.StopFile); err != nil {
 		m.Log.Warn("cannot record that the session must end", "session", id, "error", err)
 	}
-	if err := m.cutOff(ctx, r, wire.OrderStopped, "TERM"); err != nil {
+	if err := m.cutOff(ctx, r, wire.OrderStopped, "TERM"); err != nil && !errors.Is(err, ErrBadSignal) {
 		m.terminating.Delete(id)
 		if errors.Is(err, ErrEnded) {
 			return nil
@@ -113,7 +113,8 @@ func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) e
 		m.Log.Warn("cannot record why the session is ended", "session", r.ID, "error", err)
 	}
 	err = m.sendSignal(ctx, r, signal)
-	if first && errors.Is(err, ErrEnded) { // the command has just ended by itself
+	refused := errors.Is(err, ErrBadSignal) && cause == wire.OrderKilled // no process got the signal, and none follows
+	if first && (refused || errors.Is(err, ErrEnded)) {
 		os.Remove(filepath.Join(dir, shim.CutOffFile))
 	}
 	return err
@@ -131,7 +132,12 @@ func (m *Manager) killLater(r *record) {
 	killed := false
 	for m.stillRuns(r.ID) {
 		if !killed && time.Now().After(deadline) {
-			killed = m.sendSignal(ctx, r, "KILL") == nil
+			err := m.sendSignal(ctx, r, "KILL")
+			refused := errors.Is(err, ErrBadSignal) // all processes belong to other accounts
+			if refused {
+				shim.Mark(m.dirOf(r.ID), shim.SurvivorsFile)
+			}
+			killed = err == nil || refused
 		}
 	}
 	m.terminating.Delete(r.ID)
@@ -172,17 +178,24 @@ func (m *Manager) resume(r *record) {
 
 // sessionEnded is called when a session has ended, and for the running sessions when the Manager shuts down.
 func (m *Manager) sessionEnded(id string, order bool) {
+	if order {
+		m.clearAbandoned(id)
+	}
 	if order && m.Ended != nil {
 		m.Ended()
 	}
 	m.SweepSoon()
 }
 
-// NoteShutdown records that the machine shuts down. An order that is killed afterwards has the cause
+// NoteShutdown records that the machine shuts down, if orders run and underway() says so. An order that is killed afterwards has the cause
 // wire.OrderShutDown. agentd must record this, because systemd kills the session hosts of a user's service without
 // warning.
-func (m *Manager) NoteShutdown() {
-	for _, r := range m.runningOrders() {
+func (m *Manager) NoteShutdown(underway func(now time.Time) bool) {
+	running := m.runningOrders()
+	if len(running) == 0 || !underway(time.Now()) {
+		return
+	}
+	for _, r := range running {
 		if err := shim.Mark(m.dirOf(r.ID), shutdownFile); err != nil {
 			m.Log.Warn("cannot record that the machine shuts down", "session", r.ID, "error", err)
 		}

@@ -59,10 +59,12 @@ type Manager struct {
 	Account account.Account
 	Getenv  func(string) string
 	Umask   int // umask of the account, which can differ from agentd's own
-	Host    string
-	Machine func() string
-	Log     hclog.Logger
-	Changed func() // called when the result of Unusable has changed
+	// Delegated means that agentd runs as a systemd service and may create cgroups below its own.
+	Delegated bool
+	Host      string
+	Machine   func() string
+	Log       hclog.Logger
+	Changed   func() // called when the result of Unusable has changed
 	// Started, if it is not nil, is called after a session has started. It must not block.
 	Started func()
 	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.
@@ -81,6 +83,9 @@ type Manager struct {
 	exited     atomic.Pointer[map[string]*exited] // List's cache of ended sessions, by ID; copy-on-write
 
 	terminating sync.Map // its keys are the IDs of the sessions that Terminate is ending
+
+	findCgroups sync.Once
+	cgroups     string // see cgroupParent
 
 	findReserve sync.Once
 	hasReserve  atomic.Bool // see usesReserve

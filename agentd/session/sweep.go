@@ -55,6 +55,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		m.Log.Warn("cannot delete old sessions", "error", err)
 		return
 	}
+	m.sweepCgroups()
 	m.sweepFailed(m.Dir)
 	if m.usesReserve() {
 		m.sweepFailed(m.reserveDir())
@@ -75,6 +76,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 			e.at = x.At.Time
 		} else if st, err := os.Stat(dir); err == nil {
 			e.at = st.ModTime()
+			m.clearAbandoned(id)
 		}
 		all = append(all, e)
 	}

@@ -8,15 +8,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -29,16 +28,11 @@ const (
 
 // command holds the running child process and the session host's side of its pipes or terminal.
 type command struct {
-	cmd   *exec.Cmd
+	job   *job
 	stdin io.WriteCloser // nil if the command reads /dev/null
 	tty   *os.File
 	outs  []*os.File // files from which the command's output is read, stdout first
-
-	release func() // see tie; nil unless Config.Tied is set
-
-	mu     sync.Mutex
-	reaped bool
-	killAt time.Time // when the process group gets SIGKILL; zero until the command exceeds its time limit
+	untie func()     // see tie; nil unless Config.Tied is set
 }
 
 // startFailure returns the exit record of a command that could not be started, with the exit
@@ -63,6 +57,7 @@ func program(c *Config) (path string, argv []string, err error) {
 	return path, c.Argv, err
 }
 
+// start starts the command of a session, in a cgroup of its own if that is possible.
 func start(c *Config) (*command, error) {
 	path, argv, err := program(c)
 	if err != nil {
@@ -75,13 +70,38 @@ func start(c *Config) (*command, error) {
 	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // check access here, because exec's error would name the program instead of the directory
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
-	cmd := &exec.Cmd{Path: path, Args: argv, Env: c.Env, Dir: c.Cwd}
+	if c.Cgroup != "" {
+		if group, err := cgroup.Create(c.Cgroup); err == nil {
+			defer group.Close()
+			if cmd, err := launch(c, path, argv, group); err == nil || errors.Is(err, errTerminal) {
+				return cmd, err
+			}
+		}
+	}
+	return launch(c, path, argv, nil) // nothing has run yet, and this attempt shows whether the cgroup was at fault
+}
+
+// errTerminal means that the command was started and killed again, because its terminal is unusable.
+var errTerminal = errors.New("cannot use the terminal")
+
+// launch starts a program with its pipes or its terminal. `group` is its cgroup, or nil.
+func launch(c *Config, path string, argv []string, group *os.File) (*command, error) {
+	cmd := &exec.Cmd{Path: path, Args: argv, Env: c.Env, Dir: c.Cwd, SysProcAttr: &syscall.SysProcAttr{Setsid: true, Setctty: c.PTY != nil}}
+	groupDir := ""
+	if group != nil {
+		cgroup.StartIn(cmd.SysProcAttr, group)
+		groupDir = group.Name()
+	}
+	started := func() *job {
+		defer cmd.Process.Release() // the job reaps the process
+		return newJob(cmd.Process.Pid, groupDir)
+	}
 	if err := withLimits(cmd, c.Limits); err != nil {
 		return nil, err
 	}
 	if c.PTY != nil {
 		size := &pty.Winsize{Rows: c.PTY.Rows, Cols: c.PTY.Cols}
-		made, err := pty.StartWithAttrs(cmd, size, &syscall.SysProcAttr{Setsid: true, Setctty: true})
+		made, err := pty.StartWithAttrs(cmd, size, cmd.SysProcAttr)
 		if err != nil {
 			return nil, err
 		}
@@ -89,12 +109,11 @@ func start(c *Config) (*command, error) {
 		if err != nil {
 			cmd.Process.Kill()
 			cmd.Wait()
-			return nil, err
+			return nil, fmt.Errorf("%w: %w", errTerminal, err)
 		}
-		return &command{cmd: cmd, stdin: tty, tty: tty, outs: []*os.File{tty}}, nil
+		return &command{job: started(), stdin: tty, tty: tty, outs: []*os.File{tty}}, nil
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	out := &command{cmd: cmd}
+	out := &command{}
 	var theirs []*os.File
 	fail := func(err error) (*command, error) {
 		for _, f := range append(theirs, out.outs...) {
@@ -126,6 +145,7 @@ func start(c *Config) (*command, error) {
 	for _, f := range theirs {
 		f.Close()
 	}
+	out.job = started()
 	return out, nil
 }
 
@@ -200,65 +220,6 @@ func lookPath(name, cwd string, env []string) (string, error) {
 		return "", denied
 	}
 	return "", fmt.Errorf("%s: %w", name, exec.ErrNotFound)
-}
-
-// wait waits for the command, reaps it and returns how it ended.
-func (c *command) wait() wire.SessionExit {
-	awaitExit(c.cmd.Process.Pid)
-	c.mu.Lock()
-	c.reaped = true
-	err := c.cmd.Wait()
-	killAt := c.killAt
-	c.mu.Unlock()
-	awaitGroup(c.cmd.Process.Pid, killAt)
-	if c.release != nil {
-		c.release()
-	}
-	e := wire.SessionExit{At: wire.Time{Time: time.Now()}}
-	st := c.cmd.ProcessState
-	if st == nil {
-		e.Code, e.Error = 255, err.Error()
-		return e
-	}
-	ws := st.Sys().(syscall.WaitStatus)
-	switch {
-	case ws.Signaled():
-		e.Code = 128 + int(ws.Signal())
-		e.Signal = strings.TrimPrefix(unix.SignalName(ws.Signal()), "SIG")
-		e.Core = ws.CoreDump()
-	default:
-		e.Code = ws.ExitStatus()
-	}
-	e.UserS, e.SystemS = st.UserTime().Seconds(), st.SystemTime().Seconds()
-	if ru, ok := st.SysUsage().(*syscall.Rusage); ok {
-		e.MaxRSS = int64(ru.Maxrss)
-		if runtime.GOOS != "darwin" {
-			e.MaxRSS *= 1024 // all systems except darwin report kilobytes
-		}
-	}
-	return e
-}
-
-var errEnded = errors.New("the command has ended")
-
-// signal sends a signal to the command's process group. The "SIG" prefix in the name is optional.
-func (c *command) signal(name string) error {
-	num := signalNumber(name)
-	if num == 0 {
-		return fmt.Errorf("unknown signal %q", name)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.reaped {
-		return errEnded
-	}
-	// The command leads its own process group. Right after the start, this group may not exist yet. In that
-	// case, the signal goes only to the command itself.
-	err := unix.Kill(-c.cmd.Process.Pid, num)
-	if errors.Is(err, unix.ESRCH) {
-		err = unix.Kill(c.cmd.Process.Pid, num)
-	}
-	return err
 }
 
 // closeOutputs interrupts pending reads of the command's output and pending writes to its terminal.

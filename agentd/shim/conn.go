@@ -95,11 +95,7 @@ func (c *conn) run() {
 	case frame.Query:
 		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.s.info()))
 	case frame.Signal:
-		err := errEnded
-		if c.s.cmd != nil {
-			err = c.s.cmd.signal(string(p))
-		}
-		if err != nil {
+		if err := c.s.signal(string(p)); err != nil {
 			code := wire.CodeBadRequest
 			if errors.Is(err, errEnded) {
 				code = wire.CodeConflict
@@ -225,7 +221,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			}
 		case frame.Signal:
 			if c.s.cmd != nil {
-				c.s.cmd.signal(string(p)) // an attached client gets no answer to a signal
+				c.s.cmd.job.signal(string(p)) // an attached client gets no answer to a signal
 			}
 		case frame.Resize:
 			rows, cols, err := frame.ParseResize(p)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/wire"
 )
 
 // Files in a session's directory that describe how the job is ended. None of them needs a data block, so they can be
@@ -68,4 +70,30 @@ func Mark(dir, name string) error {
 func Marked(dir, name string) bool {
 	_, err := os.Lstat(filepath.Join(dir, name))
 	return err == nil
+}
+
+// signal answers a request for a signal. The request comes from agentd, and not from an attached client.
+func (s *session) signal(name string) error {
+	switch sig := signalNumber(name); {
+	case s.cmd == nil:
+		return errEnded
+	case sig == unix.SIGTERM && !s.removed() && Marked(s.cfg.Dir, StopFile):
+		return s.cmd.job.terminate(wire.OrderStopped)
+	case EndsJob(name):
+		return s.cmd.job.kill(sig)
+	}
+	return s.cmd.job.signal(name)
+}
+
+// recordProgress tells agentd how far the end of the job has come.
+func (s *session) recordProgress(p progress) {
+	if p.cause == "" || s.removed() {
+		return
+	}
+	RecordCutOff(s.cfg.Dir, p.cause)
+	if p.survivors {
+		Mark(s.cfg.Dir, SurvivorsFile)
+	} else {
+		os.Remove(filepath.Join(s.cfg.Dir, SurvivorsFile))
+	}
 }

@@ -132,7 +132,7 @@ func (c *scenario) run(dir string) error {
 		}
 		outs.Wait()
 		sp.Close()
-		s.finish(wire.SessionExit{Code: 3})
+		s.finish(wire.SessionExit{Code: 3}, "")
 		s.run()
 	})
 	seen := make([]*received, len(c.clients))

@@ -14,8 +14,11 @@
 //   - Exit record. DIR/exit is written once, atomically, after the last byte of output. If it is
 //     missing and nobody holds the lock, the session host was killed. Clients are then told that
 //     the result of the command is unknown.
-//   - Signals. The command's process group is signalled only until its leader is reaped, so a
-//     reused PID is never hit. The only exception is the end of a time limit (see awaitGroup).
+//   - Signals. A time limit and a request to end the session reach the whole job, and no other
+//     process, not even one with a reused PID (see job). An attached client's signal reaches the
+//     command's process group.
+//   - Cut-off. A job that is cut off has no exit record until its last process is gone, and the
+//     cause is in DIR/cutoff before the exit record exists.
 //   - Reuse. A session host has one session at a time. Before it accepts another, it releases the previous
 //     session's lock and cleans up all of that session's descriptors, goroutines, connections and settings. The
 //     commands are therefore as separate as any two processes of one account.

@@ -10,12 +10,14 @@ import (
 	"runtime/debug"
 	"syscall"
 
+	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/frame"
 )
 
 // A session host is reused for at most maxSessions sessions. It is not reused after a
-// session with more than maxOutput bytes of output, because its memory has grown by then.
+// session with more than maxOutput bytes of output, because its memory has grown by then. Nor is it
+// reused if the command has left a process behind, which would count as part of the next job.
 const (
 	maxSessions = 1000
 	maxOutput   = 4 << 20
@@ -28,7 +30,8 @@ func Main() int {
 	}
 	debug.SetGCPercent(10)
 	debug.SetMemoryLimit(16 << 20)
-	hangups, ignored := catchSignals()
+	caught := catchSignals()
+	adoptOrphans()
 	syscall.CloseOnExec(readyFD) // the command must not inherit this descriptor
 	ready := os.NewFile(readyFD, "ready")
 	in := bufio.NewReader(configInput())
@@ -48,14 +51,19 @@ func Main() int {
 			fmt.Fprintf(ready, "-%s", err)
 			return 1
 		}
-		s.hangups, s.ignored = hangups, ignored
+		caught.forgetTerm()
+		s.signals = caught
 		s.startCommand()
 		ready.Write([]byte{'+'}) // ignore the error: if agentd has exited, the next agentd finds the session on disk
 		s.run()
 		st := s.spool.State()
 		syscall.Umask(s.umask)
+		if cfg.Cgroup != "" {
+			cgroup.Remove(cfg.Cgroup)
+		}
 		s.lock.Close()
-		if n == maxSessions || st.End > maxOutput {
+		hasChildren := reap(func(int, wire.SessionExit) {})
+		if hasChildren || n == maxSessions || st.End > maxOutput {
 			return 0
 		}
 		if _, err := ready.Write([]byte{Idle}); err != nil {
@@ -76,23 +84,41 @@ func warmUp() {
 }
 
 // configInput returns standard input as a non-blocking file, so that waiting for the next session does not
-// block an OS thread. See awaitExit for why that matters.
+// block an OS thread. The Go runtime's monitor thread would then wake ten thousand times a second, which slows
+// down short commands.
 func configInput() *os.File {
 	syscall.SetNonblock(0, true)
 	return os.NewFile(0, "sessions")
 }
 
-// catchSignals installs the signal handlers. agentd sends HUP if the socket file was removed, and this
-// process then creates the socket again. All other signals have no effect. For example, systemd sends
-// SIGTERM to all processes when the system shuts down. The command then gets its own SIGTERM, and this
-// process must still record how the command ends. The signals are caught and not set to SIG_IGN, because
+// signals holds the signals that the session host acts on.
+type signals struct {
+	hangups  chan os.Signal // agentd sends SIGHUP if the socket file was removed, so that it is created again
+	children chan os.Signal
+	// The system sends SIGTERM to all processes when it shuts down. The command gets its own SIGTERM, and this process
+	// must live on to record how and why the command ends.
+	terms chan os.Signal
+}
+
+// catchSignals installs the signal handlers. Signals that have no effect are caught and not set to SIG_IGN, because
 // the command would inherit SIG_IGN.
 //
 // catchSignals must be called before the lock is taken, because agentd sends HUP to the process that holds
 // the lock.
-func catchSignals() (hangups, ignored <-chan os.Signal) {
-	hup, rest := make(chan os.Signal, 1), make(chan os.Signal, 1)
-	signal.Notify(hup, syscall.SIGHUP)
-	signal.Notify(rest, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGTSTP)
-	return hup, rest
+func catchSignals() signals {
+	catch := func(which ...os.Signal) chan os.Signal {
+		c := make(chan os.Signal, 1)
+		signal.Notify(c, which...)
+		return c
+	}
+	catch(syscall.SIGINT, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGTSTP)
+	return signals{hangups: catch(syscall.SIGHUP), children: catch(syscall.SIGCHLD), terms: catch(syscall.SIGTERM)}
+}
+
+// forgetTerm discards a SIGTERM that arrived before the current session.
+func (s signals) forgetTerm() {
+	select {
+	case <-s.terms:
+	default:
+	}
 }

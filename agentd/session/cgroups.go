@@ -1,0 +1,99 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+
+	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/wire"
+)
+
+// Each command runs in a cgroup that has the session's ID as its name, below the cgroup of agentd's service. The
+// session host stays outside, so that it can kill the cgroup and still record the end. It creates the cgroup and
+// removes it. agentd removes those that were still in use then.
+
+// trialCgroup is the name of the cgroup in which agentd tests whether commands can start in one.
+const trialCgroup = "trial"
+
+// cgroupOf returns the directory of a session's cgroup, or "" if sessions get none.
+func (m *Manager) cgroupOf(id string) string {
+	if parent := m.cgroupParent(); parent != "" {
+		return filepath.Join(parent, id)
+	}
+	return ""
+}
+
+// cgroupParent returns the directory that holds the sessions' cgroups, or "" if sessions get none.
+func (m *Manager) cgroupParent() string {
+	m.findCgroups.Do(func() {
+		if !m.Delegated {
+			return
+		}
+		parent, err := cgroup.OfService()
+		if err == nil {
+			err = m.tryCgroup(filepath.Join(parent, trialCgroup))
+		}
+		if err != nil {
+			m.Log.Info("sessions get no cgroup of their own", "reason", err)
+			return
+		}
+		m.cgroups = parent
+	})
+	return m.cgroups
+}
+
+// tryCgroup runs a session host without a session in a new cgroup. A successful start is not proof enough: some kernels
+// kill the new process if cgroup.kill was ever written in the cgroup of its parent, as systemctl kill does.
+func (m *Manager) tryCgroup(dir string) error {
+	group, err := cgroup.Create(dir)
+	if err != nil {
+		return err
+	}
+	defer cgroup.Remove(dir)
+	defer group.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, m.Shim)
+	cmd.Env, cmd.SysProcAttr = []string{}, &syscall.SysProcAttr{}
+	cgroup.StartIn(cmd.SysProcAttr, group)
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("cannot run a program in a new cgroup: %w", err)
+	}
+	return nil
+}
+
+// sweepCgroups removes the empty cgroups of ended sessions.
+func (m *Manager) sweepCgroups() {
+	parent := m.cgroupParent()
+	if parent == "" {
+		return
+	}
+	entries, _ := os.ReadDir(parent)
+	for _, e := range entries {
+		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && shim.StateOf(m.dirOf(id)) == shim.Gone {
+			m.clearAbandoned(id)
+			cgroup.Remove(filepath.Join(parent, id))
+		}
+	}
+}
+
+// clearAbandoned cleans up after an order whose session host was killed. The kernel has killed only the command's
+// process group then (see shim.Config.Tied), and the script is still stored.
+func (m *Manager) clearAbandoned(id string) {
+	dir := m.dirOf(id)
+	if m.isStarting(id) || shim.StateOf(dir) != shim.Gone || shim.Marked(dir, shim.ExitFile) {
+		return
+	}
+	if r, err := m.load(id); err != nil || r.Order == "" {
+		return
+	}
+	if group := m.cgroupOf(id); group != "" {
+		cgroup.Kill(group)
+	}
+	os.RemoveAll(filepath.Join(dir, shim.ScriptDir))
+}

@@ -1,0 +1,257 @@
+package shim
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// survivorsAfter is how long a process may take to die after SIGKILL before it counts as a survivor.
+	survivorsAfter = 2 * time.Second
+	// SIGKILL is repeated, because a process can fork while it is looked for. The pause grows from firstRepeat to
+	// lastRepeat.
+	firstRepeat = 20 * time.Millisecond
+	lastRepeat  = 5 * time.Second
+	// shutdownTakes is how long systemd waits by default between SIGTERM and SIGKILL when the machine shuts down.
+	shutdownTakes = 90 * time.Second
+)
+
+var errEnded = errors.New("the command has ended")
+
+// job is a session's command together with every process that descends from it.
+//
+// A job that is not cut off ends with its command, and its other processes continue. A job that is cut off ends only
+// when it has no process left, so the session, and with it the order, runs as long as any of its work does.
+//
+// Only job.wait reaps children, and it holds the mutex to do so. While `exit` is nil, the command's PID therefore
+// cannot be reused, and signalling its process group is safe. See signalOthers for the remaining processes.
+type job struct {
+	leader int    // the command's PID, which is also the ID of its process group
+	cgroup string // the directory of the job's cgroup, or ""
+	wake   chan struct{}
+
+	mu         sync.Mutex
+	exit       *wire.SessionExit // how the command ended; nil until it is reaped
+	over       bool              // the job has ended and accepts no more signals
+	cause      string            // why the job is cut off, or ""
+	terminated bool              // the job has received SIGTERM
+	killAt     time.Time         // when the job gets SIGKILL, or zero
+}
+
+func newJob(leader int, cgroup string) *job {
+	return &job{leader: leader, cgroup: cgroup, wake: make(chan struct{}, 1)}
+}
+
+// signal sends a signal to the command's process group, as a terminal does. It does not cut off the job.
+func (j *job) signal(name string) error {
+	sig := signalNumber(name)
+	if sig == 0 {
+		return fmt.Errorf("unknown signal %q", name)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.signalGroup(sig)
+}
+
+// signalGroup signals the command's process group. The caller holds the mutex.
+func (j *job) signalGroup(sig syscall.Signal) error {
+	if j.exit != nil {
+		return errEnded
+	}
+	err := unix.Kill(-j.leader, sig)
+	if errors.Is(err, unix.ESRCH) { // right after the start, the group may not exist yet
+		err = unix.Kill(j.leader, sig)
+	}
+	return err
+}
+
+// signalAll signals every process of the job, and continues those that are stopped so that they can act on the
+// signal. It fails if it could signal none of them. The caller holds the mutex.
+func (j *job) signalAll(sig syscall.Signal) error {
+	signalled := 0 // the process group that has the signal already
+	err := j.signalGroup(sig)
+	if err == nil {
+		j.signalGroup(unix.SIGCONT)
+		signalled = j.leader
+	}
+	reached := signalOthers(j.leader, signalled, sig)
+	if sig == unix.SIGKILL && j.cgroup != "" && cgroup.Kill(j.cgroup) == nil {
+		reached = true
+	}
+	j.terminated = j.terminated || sig == unix.SIGTERM
+	switch {
+	case reached:
+		return nil
+	case errors.Is(err, errEnded): // only processes of other accounts are left
+		return unix.EPERM
+	}
+	return err
+}
+
+// kill cuts off the job with the signal that a person has chosen. The command decides whether it ends.
+func (j *job) kill(sig syscall.Signal) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.over {
+		return errEnded
+	}
+	if err := j.signalAll(sig); err != nil {
+		return err
+	}
+	j.cutOff(wire.OrderKilled)
+	if sig == unix.SIGKILL {
+		j.killIn(0)
+	}
+	return nil
+}
+
+// terminate cuts off the job with SIGTERM, and with SIGKILL after KillAfter. A second call has no effect.
+func (j *job) terminate(cause string) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.over {
+		return errEnded
+	}
+	if j.killAt.IsZero() {
+		j.signalAll(unix.SIGTERM) // processes that refuse it become survivors
+		j.cutOff(cause)
+		j.killIn(KillAfter)
+	}
+	return nil
+}
+
+// cutOff keeps the first cause, and makes job.wait look at the job again. The caller holds the mutex.
+func (j *job) cutOff(cause string) {
+	if j.cause == "" {
+		j.cause = cause
+	}
+	select {
+	case j.wake <- struct{}{}:
+	default:
+	}
+}
+
+// killIn makes sure that the job gets SIGKILL within d. The caller holds the mutex.
+func (j *job) killIn(d time.Duration) {
+	if at := time.Now().Add(d); j.killAt.IsZero() || at.Before(j.killAt) {
+		j.killAt = at
+	}
+}
+
+// progress says how far the end of a job has come.
+type progress struct {
+	cause     string // why the job is cut off, or ""
+	survivors bool
+}
+
+// wait waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
+// terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. wait calls
+// report() whenever the progress has changed.
+func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ wire.SessionExit, cause string) {
+	var timeout, again <-chan time.Time
+	if limit > 0 {
+		timeout = time.After(limit)
+	}
+	var reported progress
+	var warned time.Time // when the session host itself got SIGTERM
+	for {
+		now, pause, over := j.advance()
+		if over && now.cause == "" && (len(from.terms) > 0 || time.Since(warned) < shutdownTakes) {
+			now.cause = wire.OrderShutDown
+		}
+		if now != reported {
+			reported = now
+			report(now)
+		}
+		if over {
+			return *j.exit, now.cause
+		}
+		if pause > 0 {
+			again = time.After(pause)
+		}
+		select {
+		case <-from.children:
+		case <-from.terms:
+			warned = time.Now()
+		case <-timeout:
+			j.terminate(wire.OrderTimedOut)
+		case <-j.wake:
+		case <-again:
+		}
+	}
+}
+
+// advance reaps the processes that have ended, and sends the signals that are due. If `pause` is not 0, it must be
+// called again after that time.
+func (j *job) advance() (_ progress, pause time.Duration, over bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	hasChildren := reap(func(pid int, exit wire.SessionExit) {
+		if pid == j.leader && j.exit == nil {
+			j.exit = &exit
+		}
+	})
+	now := progress{cause: j.cause}
+	if j.exit != nil {
+		if j.cause == "" || !anyLeft(j.leader, hasChildren) {
+			j.over = true
+			j.exit.At = wire.Time{Time: time.Now()}
+			return now, 0, true
+		}
+		if !j.terminated { // a shell's background processes ignore SIGINT and SIGQUIT
+			j.signalAll(unix.SIGTERM)
+		}
+		j.killIn(KillAfter)
+	}
+	if j.killAt.IsZero() {
+		return now, 0, false
+	}
+	overdue := time.Since(j.killAt)
+	if overdue < 0 {
+		return now, min(-overdue, lookAgain), false
+	}
+	j.signalAll(unix.SIGKILL)
+	now.survivors = overdue >= survivorsAfter
+	return now, min(max(overdue/2, firstRepeat), lastRepeat), false
+}
+
+// reap calls ended() for each child of this process that has ended, and reports whether any child is left.
+func reap(ended func(pid int, exit wire.SessionExit)) (hasChildren bool) {
+	for {
+		var status syscall.WaitStatus
+		var usage syscall.Rusage
+		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, &usage)
+		switch {
+		case err == syscall.EINTR:
+		case err != nil || pid == 0:
+			return err == nil
+		default:
+			ended(pid, exitOf(status, &usage))
+		}
+	}
+}
+
+func exitOf(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
+	e := wire.SessionExit{Code: status.ExitStatus(), MaxRSS: int64(usage.Maxrss)}
+	if status.Signaled() {
+		e.Code = 128 + int(status.Signal())
+		e.Signal = strings.TrimPrefix(unix.SignalName(status.Signal()), "SIG")
+		e.Core = status.CoreDump()
+	}
+	e.UserS = time.Duration(usage.Utime.Nano()).Seconds()
+	e.SystemS = time.Duration(usage.Stime.Nano()).Seconds()
+	if runtime.GOOS != "darwin" {
+		e.MaxRSS *= 1024 // all systems except darwin report kilobytes
+	}
+	return e
+}
