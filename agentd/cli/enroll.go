@@ -186,6 +186,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.ensureAdmitted(ctx, roots, signers); err != nil {
 		return err
 	}
+	e.keepLogin(ctx)
 	if err := e.startService(ctx); err != nil {
 		return err
 	}

@@ -54,3 +54,14 @@ which you run this command. fleet runs it once on each SSH connection.`,
 			}
 		}}
 }
+
+// keepLogin saves the umask, the limits and the general variables of this shell for orders, as fleet install does for
+// its SSH login. It keeps a login that is saved already. The agent works without one, so a failure is only a note.
+func (e *enrolling) keepLogin(ctx context.Context) {
+	if kept, _ := login.Kept(e.dirs.Data); kept != nil {
+		return
+	}
+	if err := login.Keep(e.dirs.Data, login.ReadShell(ctx, e.account.Home, os.Environ())); err != nil {
+		e.Notef("cannot save the umask and the variables of this shell, so orders will not get them: %v", err)
+	}
+}

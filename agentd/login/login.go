@@ -5,7 +5,7 @@
 // and limits (see Read) and exchanges them for a token. Every session requested with the token inherits them.
 // Two people who share an account therefore never get each other's variables.
 //
-// Orders have no SSH connection. They use the login state that `fleet install` stored (see Keep).
+// Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Keep).
 //
 // The package knows nothing about HTTP or how sessions start.
 package login

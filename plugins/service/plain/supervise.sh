@@ -2,6 +2,8 @@
 # This script reads the variables above and takes one argument: start, stop,
 # restart, status, or supervise, which start runs in the background.
 set -u
+# This script's files are private. The agent gets the caller's umask, which it passes on to sessions.
+caller_umask=$(umask)
 umask 077
 PATH=${PATH:-/usr/bin:/bin}:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin
 export PATH
@@ -103,7 +105,10 @@ supervise() {
 		# the shell.
 		[ -w "$log" ] || true >>"$log" 2>/dev/null || log=/dev/null
 		began=$(date +%s)
-		agent </dev/null >>"$log" 2>&1 &
+		{
+			umask "$caller_umask"
+			agent
+		} </dev/null >>"$log" 2>&1 &
 		child=$!
 		record "$child" "$state.child"
 		wait "$child"
@@ -130,11 +135,13 @@ supervise() {
 
 start() {
 	alive "$state.pid" && return 0
+	umask "$caller_umask"
 	if command -v setsid >/dev/null 2>&1; then
 		setsid /bin/sh "$0" supervise </dev/null >/dev/null 2>&1 &
 	else
 		nohup /bin/sh "$0" supervise </dev/null >/dev/null 2>&1 &
 	fi
+	umask 077
 	n=0
 	while [ "$n" -lt 50 ]; do
 		alive "$state.child" && return 0

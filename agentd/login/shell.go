@@ -1,0 +1,40 @@
+package login
+
+import (
+	"context"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// systemEnvironment is the file from which pam_env(8) sets the variables of every login.
+const systemEnvironment = "/etc/environment"
+
+// ReadShell is like Read, but for a shell in which a person has worked. Such a shell can hold secrets, and variables
+// of a terminal or a desktop. ReadShell therefore takes only the search path, the locale, the time zone, and the
+// variables that the system gives to every login.
+func ReadShell(ctx context.Context, home string, env []string) *wire.SSHLogin {
+	var system []byte
+	if f, err := os.Open(systemEnvironment); err == nil {
+		system, _ = io.ReadAll(io.LimitReader(f, maxEnv))
+		f.Close()
+	}
+	return Read(ctx, home, ofEveryLogin(env, string(system)))
+}
+
+// ofEveryLogin returns the variables that ReadShell takes. `system` is the text of systemEnvironment.
+func ofEveryLogin(env []string, system string) []string {
+	names := []string{"PATH", "LANG", "LANGUAGE", "TZ"}
+	for line := range strings.Lines(system) {
+		if name, _, assigns := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "="); assigns {
+			names = append(names, name)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		return !slices.Contains(names, name) && !strings.HasPrefix(name, "LC_")
+	})
+}
