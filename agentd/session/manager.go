@@ -147,7 +147,10 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m.describe(ctx, r), nil
+	s := m.describe(ctx, r)
+	o := m.Outcome(id)
+	s.CutOff, s.Survivors = o.CutOff, o.Survivors && s.State == wire.SessionRunning
+	return s, nil
 }
 
 func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {

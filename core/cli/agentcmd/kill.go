@@ -24,8 +24,10 @@ func killCommand(via reach.Reach) *command.Command {
 		Name:    "kill",
 		Args:    "MACHINE SESSION",
 		Summary: "send a signal to a session",
-		Help:    "TERM asks the command to end; KILL ends it. fleet sends the signal to the process group of the session. fleet sessions shows how the session ended.",
-		Min:     2, Max: 2,
+		Help: "TERM asks the command to end; KILL ends it. TERM, KILL, INT, QUIT and HUP go to every process that the command has started. " +
+			"When the command has ended, the others get ten seconds before SIGKILL. An order that gets one of these signals fails, whatever its exit code. " +
+			"Any other signal goes to the command's process group. fleet sessions shows how the session ended, or that processes survive.",
+		Min: 2, Max: 2,
 		Positional: []*string{&opts.machine, &opts.session},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signal, "signal", "TERM", "`SIGNAL` to send, such as TERM or KILL").Alias("s"),

@@ -153,6 +153,12 @@ func sessionWords(s wire.Session) []string {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
+	switch {
+	case s.Survivors:
+		text += " (" + s.CutOff + ", but some processes survive)"
+	case s.CutOff != "" && s.Exit != nil:
+		text += " (" + s.CutOff + ")"
+	}
 	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
 }
 
