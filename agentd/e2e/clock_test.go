@@ -15,6 +15,7 @@ import (
 // withProbes installs the first-party probes.
 func (m *machine) withProbes() {
 	m.t.Helper()
+	os.Remove(m.data + "/v/agentd-probes")
 	if err := programs.Plugins(filepath.Join(m.data, "v")); err != nil {
 		m.t.Fatal(err)
 	}

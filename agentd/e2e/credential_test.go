@@ -20,6 +20,7 @@ type seen = fakeplane.Seen
 
 func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 	m, p, doc := installed(t)
+	m.probeWith("while kill -0 $PPID; do sleep 0.1; done") // the probes never finish
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
 	m.waitFor("the promotion on disk", func() bool {

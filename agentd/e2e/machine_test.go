@@ -77,6 +77,7 @@ func newMachine(t testing.TB) *machine {
 			}
 		}
 	}
+	m.probeWith(`echo '{"schema":"` + wire.SchemaFindings + `","probes":[]}'`)
 	if err := os.Symlink("v", m.data+"/current"); err != nil {
 		t.Fatal(err)
 	}
@@ -93,6 +94,14 @@ func newMachine(t testing.TB) *machine {
 		os.RemoveAll(root)
 	})
 	return m
+}
+
+// probeWith installs a shell script as agentd-probes.
+func (m *machine) probeWith(script string) {
+	m.t.Helper()
+	if err := programs.WriteExecutable(m.data+"/v/agentd-probes", []byte("#!/bin/sh\n"+script+"\n")); err != nil {
+		m.t.Fatal(err)
+	}
 }
 
 // killSessionHosts kills the session hosts that are still running, and their commands.

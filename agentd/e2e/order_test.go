@@ -77,10 +77,6 @@ func withOrders(t *testing.T) (*machine, *orderPlane, ssh.Signer) {
 	m, plane, _ := installed(t)
 	p := &orderPlane{Plane: plane}
 	plane.Answer = p.answerOrders
-	probes := "#!/bin/sh\necho '{\"schema\":\"" + wire.SchemaFindings + "\",\"probes\":[]}'\n"
-	if err := os.WriteFile(m.data+"/v/agentd-probes", []byte(probes), 0o700); err != nil {
-		t.Fatal(err)
-	}
 	key := newSigner(t)
 	m.must(string(ssh.MarshalAuthorizedKey(key.PublicKey())), "signers", "add", "--orders-only")
 	m.start()
@@ -154,7 +150,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 		m.signed(p, a, key, "nowhere", "true", func(o *wire.Order) { o.Workspace = "missing" }),
 	)
 	m.waitFor("the ends of the orders", func() bool {
-		return p.heard("input done 3") && p.heard("slow done 137") && p.heard("nowhere refused workspace_missing")
+		return p.heard("input done 3") && p.heard("slow done timed_out 137") && p.heard("nowhere refused workspace_missing")
 	})
 	p.send(m.signed(p, a, key, "lost", "sleep 1000", nil))
 	m.waitFor("the start of the last order", func() bool { return p.heard("lost running") })

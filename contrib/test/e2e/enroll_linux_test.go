@@ -37,11 +37,17 @@ type enrolling struct{ done chan error }
 
 func (w *world) enroll(h *lab.Host, account string, flags ...string) *enrolling {
 	w.t.Helper()
+	return w.enrollAfter("true", h, account, flags...)
+}
+
+// enrollAfter is like enroll, but first runs a script in the same shell.
+func (w *world) enrollAfter(script string, h *lab.Host, account string, flags ...string) *enrolling {
+	w.t.Helper()
 	w.sh(h, account, "rm -f ~/enroll.out ~/enroll.err") // otherwise, enrollStatus could read the output of the previous run
 	e := &enrolling{done: make(chan error, 1)}
 	go func() { // this goroutine ends with the command: after ten minutes at the latest, or when the host stops
 		out, err := h.Exec(w.t.Context(), account, "sh", "-c",
-			"exec ~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers ~/signers --jsonl "+strings.Join(flags, " ")+" > ~/enroll.out 2> ~/enroll.err")
+			script+"; exec ~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers ~/signers --jsonl "+strings.Join(flags, " ")+" > ~/enroll.out 2> ~/enroll.err")
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}

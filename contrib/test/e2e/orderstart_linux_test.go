@@ -1,0 +1,92 @@
+package e2e
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestOrderWaitsForReboot(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	w.allowSudo(h)
+
+	w.sh(h, "root", "shutdown -r +600")
+	w.must("fleet", "order", "submit", "box", "--wait", "--", "true")
+	w.sh(h, "root", "shutdown -r +10")
+	w.must("fleet", "order", "submit", "box", "--id", "held", "--", "true")
+	w.poll("a reason for waiting", func() error {
+		if r := w.run("fleet", "order", "show", "held", "--json"); !strings.Contains(r.out, wire.OrderShuttingDown) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	w.sh(h, "root", "shutdown -c")
+	w.must("fleet", "order", "wait", "held", "--timeout", "2m")
+
+	// Like a database, this service needs a while to stop, and the account's services end only after it.
+	w.sh(h, "root", `systemd-run -q -p After=user@$(id -u dana).service -p RemainAfterExit=yes -p ExecStop="/bin/sleep 5" true`)
+	w.must("fleet", "order", "submit", "box", "--id", "long", "--", "sh", "-c", `trap "exit 0" TERM; sleep 1001`)
+	w.waitForSleeps(h, 1001, 1)
+	w.must("fleet", "order", "submit", "box", "--id", "reboot", "--wait", "--", "sudo", "systemctl", "reboot")
+	w.must("fleet", "order", "submit", "box", "--id", "after", "--", "sh", "-c", `[ "$(systemctl is-system-running)" != stopping ]`)
+	w.must("fleet", "order", "wait", "after", "--timeout", "2m")
+	w.wantCutOff("long", wire.OrderShutDown)
+}
+
+func TestOrdersStartInSpiteOfFailedProbe(t *testing.T) { // R15, R30
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	w.sh(h, "dana", "chmod 0 "+dataGlob+"/current/fleet-probe-host && XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user restart fleet-agent")
+	w.poll("the blocker", func() error {
+		if out := w.must("fleet", "show", "box"); !strings.Contains(out, "probe_failed") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	w.must("fleet", "order", "submit", "box", "--id", "repair", "--", "sh", "-c", "chmod 755 "+dataGlob+"/current/fleet-probe-host")
+	w.must("fleet", "order", "wait", "repair", "--timeout", "1m")
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
+}
+
+func TestOrdersGetLoginOfEnrollment(t *testing.T) {
+	t.Parallel()
+	for name, spec := range map[string]lab.HostSpec{"systemd": {}, "plain": {NoSystemd: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			h := w.host(spec)
+			w.carry(h, "dana")
+			w.sh(h, "dana", "cat ~/.ssh/authorized_keys >~/people")
+			e := w.enrollAfter("umask 027; ulimit -Sn 777; export PATH=/opt/tools:$PATH TOKEN=secret", h, "dana", "--signers", "~/people")
+			w.must("fleet", "approve", w.enrollStatus(h, "dana", "waiting").Code, "--yes", "--name", "box")
+			if err := <-e.done; err != nil {
+				t.Fatal(err, w.sh(h, "dana", "cat enroll.err"))
+			}
+			audience := w.sh(h, "dana", dataGlob+"/current/agentd id --audience")
+			w.must("fleet", "host", "audience", "box", strings.TrimSpace(audience))
+			seen := func() string {
+				w.must("fleet", "order", "submit", "box", "--wait", "--", "sh", "-c", `echo $(umask) $(ulimit -Sn) ${PATH%%:*} ${TOKEN-none} >seen`)
+				return w.sh(h, "dana", "cat seen")
+			}
+			if got := seen(); got != "0027 777 /opt/tools none\n" {
+				t.Errorf("want the umask, the limit and the path of the shell, and not its secret, got %s", got)
+			}
+			if !spec.NoSystemd {
+				return
+			}
+			// A machine that an older agent has enrolled has no saved login.
+			w.sh(h, "dana", "rm "+dataGlob+"/login.json")
+			if got := seen(); !strings.HasPrefix(got, "0027 ") {
+				t.Errorf("want the umask of the shell that started the agent, got %s", got)
+			}
+		})
+	}
+}
