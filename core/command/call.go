@@ -13,7 +13,7 @@ func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, erro
 	if n := len(inv.args); n < leaf.Min || leaf.Max >= 0 && n > leaf.Max {
 		return nil, fault.Usagef("%s", countWords(inv.args, leaf)).WithHint("usage: %s", a.usageLine(inv))
 	}
-	if leaf.Rest == RestRequired && len(inv.rest) == 0 {
+	if leaf.Rest == RestRequired && len(inv.rest) == 0 && !inv.typed(leaf.Program) {
 		return nil, fault.Usagef("the command to run is missing").WithHint("usage: %s", a.usageLine(inv))
 	}
 	c, err := a.call(ctx, inv, std)
@@ -77,7 +77,27 @@ func (a *App) external() []*Command {
 	if a.External == nil {
 		return nil
 	}
-	return slices.DeleteFunc(a.External(), func(c *Command) bool { return c.Name == "help" || find(a.Commands, c.Name) != nil })
+	return slices.DeleteFunc(a.External(), func(c *Command) bool {
+		own := find(a.Commands, c.Name)
+		return c.Name == "help" || own != nil && !own.Yields
+	})
+}
+
+// topLevel returns the built-in commands that no external command replaces, followed by the external commands.
+func (a *App) topLevel() []*Command {
+	external := a.external()
+	own := slices.DeleteFunc(slices.Clone(a.Commands), func(c *Command) bool { return find(external, c.Name) != nil })
+	return append(own, external...)
+}
+
+// replaced reports whether an external command takes the place of a built-in one.
+func (a *App) replaced(c *Command) bool { return c.Yields && find(a.external(), c.Name) != nil }
+
+// builtIn returns the program without its external commands.
+func (a *App) builtIn() *App {
+	own := *a
+	own.External = nil
+	return &own
 }
 
 // runExternal runs the external command that the command line names, or returns the error for an

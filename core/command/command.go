@@ -47,9 +47,9 @@ type App struct {
 	// Config, if set, returns values from the configuration by flag name. A value is used only if
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)
-	// External, if set, returns commands that other programs implement. It is called only for help, completion
-	// and unknown commands. Only the flags before an external command's name are parsed. The command receives
-	// those flags in Call.Args, followed by all words after its name.
+	// External, if set, returns commands that other programs implement. It is called only for help, completion,
+	// unknown commands and commands that yield. Only the flags before an external command's name are parsed. The command
+	// receives those flags in Call.Args, followed by all words after its name.
 	External func() []*Command
 }
 
@@ -83,6 +83,9 @@ type Command struct {
 	// name. If one of these flags is set, no argument is allowed before `--`. The field applies only if Rest is
 	// RestRequired.
 	Instead Flags
+	// Program lists flags that name the program to run, so that the words after `--` are optional. The field applies only
+	// if Rest is RestRequired.
+	Program Flags
 	Sub     []*Command
 	// Verbs are optional subcommands: unlike with Sub, the parent command can also run on its own. If the
 	// first argument is the name of a verb, it always selects that verb. A verb has its own flags.
@@ -90,7 +93,10 @@ type Command struct {
 	Hidden bool // omit the command from the help
 	// Basic marks a command that a person needs in the first week (see App.ShortHelp).
 	Basic bool
-	Mux   Mux
+	// Yields lets an external command of the same name take this command's place (see App.External). Set it for every
+	// top-level command whose name was free in a release, so that a person's own program keeps working.
+	Yields bool
+	Mux    Mux
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the

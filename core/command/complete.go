@@ -120,7 +120,7 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 		return a.flagWords(ctx, with, std, inv, word)
 	}
 	if inv.leaf == nil {
-		found := commandWords(slices.Concat(a.Commands, a.external()))
+		found := commandWords(a.topLevel())
 		if !slices.Contains(before, "help") {
 			return completion{found: append(found, Candidate{"help", "describe a command"})}
 		}

@@ -39,6 +39,7 @@ func walk(table, above []*Command, visit func(path []*Command)) {
 // CheckExamples verifies that every command has an example, and that every example has valid flags and the
 // right number of arguments. It does not run the examples.
 func (a *App) CheckExamples(ctx context.Context) error {
+	a = a.builtIn()
 	var problems []error
 	names := map[string]bool{}
 	walk(a.Commands, nil, func(path []*Command) {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -18,7 +17,7 @@ const allCommands = "all"
 // resolveHelp resolves the arguments of `help [COMMAND… | TOPIC | all]`.
 func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) {
 	inv.help = true
-	table := slices.Concat(a.Commands, a.external())
+	table := a.topLevel()
 	for i, name := range names {
 		if strings.HasPrefix(name, "-") {
 			continue
@@ -61,7 +60,7 @@ func (a *App) unknownTopic(inv *invocation, table []*Command, name string) error
 }
 
 func (a *App) unknownCommand(inv *invocation) error {
-	name, table := commandLine(a.Name, "", inv.path), slices.Concat(a.Commands, a.external())
+	name, table := commandLine(a.Name, "", inv.path), a.topLevel()
 	if inv.leaf != nil {
 		table = inv.leaf.Sub
 	}
@@ -152,7 +151,7 @@ func (a *App) helpOf(path []*Command) string {
 func (a *App) listBasic(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n\nCommands:\n", a.Name, a.Summary, a.usageLine(inv))
 	for _, c := range a.Commands {
-		if c.Basic {
+		if c.Basic && !a.replaced(c) {
 			listed(w, c.Name, 12, c.Summary)
 		}
 	}
@@ -162,7 +161,7 @@ func (a *App) listBasic(w io.Writer, inv *invocation) {
 // listAll prints all commands, the topics and the global flags.
 func (a *App) listAll(w io.Writer, inv *invocation) {
 	fmt.Fprintf(w, "%s - %s\n\nUsage: %s\n", a.Name, a.Summary, a.usageLine(inv))
-	listCommands(w, slices.Concat(a.Commands, a.external()))
+	listCommands(w, a.topLevel())
 	if len(a.Topics) > 0 {
 		fmt.Fprintf(w, "\nTopics (%s help TOPIC):\n", a.Name)
 		for _, t := range a.Topics {

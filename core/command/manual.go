@@ -16,7 +16,7 @@ import (
 func ManualCommand(app func() *App, section string) *Command {
 	return &Command{Name: "__manual", Args: "DIR", Summary: "write the manual pages", Min: 1, Max: 1, Hidden: true, NoConfig: true,
 		Run: func(_ context.Context, c *Call) error {
-			for _, p := range app().manual(section) {
+			for _, p := range app().builtIn().manual(section) {
 				dir := filepath.Join(c.Arg(0), "man"+p.section)
 				if err := os.MkdirAll(dir, 0o755); err != nil {
 					return err

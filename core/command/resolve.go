@@ -1,6 +1,7 @@
 package command
 
 import (
+	"math"
 	"slices"
 	"strings"
 
@@ -68,7 +69,7 @@ func (a *App) resolve(line []string) (*invocation, error) {
 			return a.resolveHelp(inv, args)
 		}
 		c := find(table, word)
-		if c == nil {
+		if c == nil || a.replaced(c) {
 			inv.missing, inv.unknown, inv.raw = true, word, append(inv.normal, args...)
 			return inv, nil
 		}
@@ -145,13 +146,21 @@ func program(words []string) []string {
 
 // most returns the maximum number of arguments before `--`.
 func (inv *invocation) most() int {
-	for _, flag := range inv.normal {
-		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
-		if inv.leaf.Instead.has(name) {
-			return 0
-		}
+	switch {
+	case inv.typed(inv.leaf.Instead):
+		return 0
+	case inv.leaf.Max < 0:
+		return math.MaxInt
 	}
 	return inv.leaf.Max
+}
+
+// typed reports whether the command line has one of the flags.
+func (inv *invocation) typed(flags Flags) bool {
+	return slices.ContainsFunc(inv.normal, func(flag string) bool {
+		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
+		return flags.has(name)
+	})
 }
 
 // earlyFlag returns a usage error if args[0] is a command's flag that was typed before the command's name.
