@@ -20,6 +20,10 @@ fleet exec, shell, attach, order wait and order submit --wait return the exit co
 remote command, or 128 plus the number of the signal that ended it. Like ssh, they return 255
 for their own failures. A usage error is 2 there too.
 
+fleet run, and order wait for a batch, return 3 if some machines failed, and 8 if none failed
+and some still wait. With one machine that has run the command, fleet run returns the exit code
+of the command.
+
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
 contains the exit code.`},
 	{Name: "selectors", Summary: "how to name one machine, or select many", Text: `
@@ -43,18 +47,22 @@ flags. --all selects every machine. The plane is asked once, at the start.
   --max-failed N  start no more after N failures; work that has begun is
                   finished, and the other machines count as not begun
 
+For run and order submit, the plane applies --parallel and --max-failed, and --parallel has no
+default: see fleet help run. For run, a selector that matches no machine is an error.
+
 Each machine has one result. The exit code is 3 if some machines failed, and 0 if none was
 selected. With --jsonl, each result is one line as soon as it exists:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
 machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun"
 if that is not 0. --json prints one fleet.results/v1 document, sorted by name.
 
-exec and logs print each line of output after the name of its machine. With --jsonl, it is
+exec, run and logs print each line of output after the name of its machine. With --jsonl, it is
 {"machine","name","stream","data"}. "data" is a line, or a part of a long line. Output that
 is not UTF-8 is in "data_b64" instead. In the results of exec, "exit" is the exit code of
 the remote command, or 255 with an "error" if fleet itself failed.
 
-An interrupt is passed to the commands that exec runs. All other commands stop.`},
+An interrupt is passed to the commands that exec runs. Orders stay at the plane. All other
+commands stop.`},
 	{Name: "environment", Summary: "configuration, variables and files", Text: `
 A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml,
 and that file overrides /etc/fleet/config.toml. The keys in these files are plane,

@@ -31,12 +31,12 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				return p
 			}
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
-			if err := errors.Join(a.KeepSubmitted(id, Submitted{"first", argv}), a.SetAuditHead(ctx, head),
+			if err := errors.Join(a.KeepSubmission(submissionOf("first", id, argv)), a.SetAuditHead(ctx, head),
 				a.KeepURLs(ctx, "", "https://also.example"), a.SaveLink(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 			b := move(a, "https://b.example")
-			if got := b.Submitted(id, "first"); !slices.Equal(got, argv) {
+			if got := commandOf(b, id, "first"); !slices.Equal(got, argv) {
 				t.Errorf("the command of the order is %q", got)
 			}
 			if got := b.AuditHead(); got != head {
@@ -45,10 +45,10 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if u, err := b.URLs(); !slices.Contains(u.Known, "https://also.example") {
 				t.Errorf("the known URLs are %q, %v", u.Known, err)
 			}
-			if err := b.KeepSubmitted(id, Submitted{"second", argv}); err != nil {
+			if err := b.KeepSubmission(submissionOf("second", id, argv)); err != nil {
 				t.Fatal(err)
 			}
-			if got := move(b, "https://a.example").Submitted(id, "second"); !slices.Equal(got, argv) {
+			if got := commandOf(move(b, "https://a.example"), id, "second"); !slices.Equal(got, argv) {
 				t.Errorf("after the plane has moved back, the command is %q", got)
 			}
 		})

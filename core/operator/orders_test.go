@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,11 +45,12 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 	id, now := wire.NewMachineID(), time.Now()
 	keep := func(order string, size int, age time.Duration) {
 		t.Helper()
-		if err := p.KeepSubmitted(id, Submitted{ID: order, Argv: []wire.Exact{"backup", wire.Exact(make([]byte, size))}}); err != nil {
+		s := submissionOf(order, id, []wire.Exact{"backup", wire.Exact(make([]byte, size))})
+		if err := p.KeepSubmission(s); err != nil {
 			t.Fatal(err)
 		}
 		at := now.Add(-age)
-		if err := os.Chtimes(filepath.Join(p.dir, submittedDir, id+"."+order), at, at); err != nil {
+		if err := os.Chtimes(filepath.Join(p.dir, submittedDir, s.file), at, at); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,8 +63,49 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	for order, want := range map[string]bool{"new": true, "old": false, "large-0": true, "large-1": true, "large-3": false, "NEW": false} {
-		if got := p.Submitted(id, order); (got != nil) != want {
+		if got := commandOf(p, id, order); (got != nil) != want {
 			t.Errorf("%s is kept: %v, want %v", order, got != nil, want)
 		}
+	}
+}
+
+func submissionOf(batch, machine string, argv []wire.Exact) *Submission {
+	return &Submission{Batch: batch, Submitter: "dana", At: time.Now(), Stem: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}
+}
+
+func commandOf(p *Plane, machine, id string) []wire.Exact {
+	return p.Submissions().Command(wire.OrderRecord{Machine: machine, ID: id, Submitter: "dana"})
+}
+
+func TestEachMachineOfBatchHasItsOwnCommand(t *testing.T) {
+	p := login(t, dirs(t), "https://a.example", time.Now().Add(time.Hour))
+	commands := map[string]wire.Exact{wire.NewMachineID(): "backup", wire.NewMachineID(): "report"}
+	for machine, program := range commands {
+		if err := p.KeepSubmission(submissionOf("night.1", machine, []wire.Exact{program})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for machine, program := range commands {
+		if got := commandOf(p, machine, "night.1"); !slices.Equal(got, []wire.Exact{program}) {
+			t.Errorf("got %q, want %q", got, program)
+		}
+		if got := p.Submissions().Command(wire.OrderRecord{Machine: machine, ID: "night.1", Submitter: "mo"}); got != nil {
+			t.Errorf("the order of a colleague has the command %q", got)
+		}
+	}
+}
+
+func TestCommandThatReleasedProgramKeptIsFound(t *testing.T) {
+	p := login(t, dirs(t), "https://a.example", time.Now().Add(time.Hour))
+	machine := wire.NewMachineID()
+	dir, err := p.subdir(submittedDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, machine+".old"), []byte(`{"id":"old","argv":["backup"]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := commandOf(p, machine, "old"); !slices.Equal(got, []wire.Exact{"backup"}) {
+		t.Errorf("got %q", got)
 	}
 }

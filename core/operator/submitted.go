@@ -24,27 +24,18 @@ const (
 	submittedDir   = "orders"
 )
 
-// Submitted is the local copy of a submitted order's command line.
-type Submitted struct {
+// orderCommand is the file MACHINE.ID, in which released programs keep the command of one order.
+type orderCommand struct {
 	ID   string       `json:"id"`
 	Argv []wire.Exact `json:"argv"`
 }
 
-// KeepSubmitted saves a local copy of an order's command line.
-func (p *Plane) KeepSubmitted(machine string, s Submitted) error {
-	dir, err := p.subdir(submittedDir)
-	if err != nil {
-		return err
-	}
-	return writeJSON(filepath.Join(dir, machine+"."+s.ID), s)
-}
-
-// Submitted returns the command of an order, or nil if it is not known.
-func (p *Plane) Submitted(machine, id string) []wire.Exact {
+// orderCommand returns the command that a released program has kept for an order, or nil.
+func (p *Plane) orderCommand(machine, id string) []wire.Exact {
 	if !wire.IsMachineID(machine) || !wire.IsOrderID(id) {
 		return nil
 	}
-	var s Submitted
+	var s orderCommand
 	// Check the stored ID too, because on some file systems two IDs that differ only in letter case map to the same
 	// file.
 	if durable.ReadJSON(p.file(submittedDir, machine+"."+id), &s) != nil || s.ID != id {

@@ -2,6 +2,7 @@ package planeclient
 
 import (
 	"context"
+	"net/http"
 	"net/url"
 	"slices"
 
@@ -59,6 +60,26 @@ func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) ([]wi
 		return nil, c.withoutBatches(err)
 	}
 	return answer.Results, c.checkResults(answer.Results, len(stops), func(i int) (string, string) { return stops[i].Machine, stops[i].Order })
+}
+
+// ResultError returns the error of one order of a request, or nil. It is the error that a request for that order alone
+// would return.
+func (c *Client) ResultError(r wire.OrderResult) error {
+	if r.Error == nil {
+		return nil
+	}
+	status := http.StatusConflict
+	switch r.Error.Code {
+	case wire.CodeNotFound:
+		status = http.StatusNotFound
+	case wire.CodeDeleted:
+		status = http.StatusGone
+	case wire.CodeBadRequest:
+		status = http.StatusBadRequest
+	case wire.CodeInternal:
+		status = http.StatusInternalServerError
+	}
+	return c.refused(&http.Response{StatusCode: status}, *r.Error)
 }
 
 // checkResults refuses an answer that is about other orders than the request.

@@ -1,6 +1,7 @@
 package planeclient
 
 import (
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/wire"
@@ -26,6 +27,10 @@ func complete(out any) bool {
 		return a.Schema == wire.SchemaMachines
 	case *wire.OrderRecord: // validate the ID, because it ends up in hints that people paste into a shell
 		return wire.IsOrderID(a.ID) && wire.IsMachineID(a.Machine) && a.State != ""
+	case *wire.Batch: // the ID ends up in hints too
+		return wire.IsOrderID(a.ID) && a.State != ""
+	case *wire.Batches:
+		return a.Schema == wire.SchemaBatches && !slices.ContainsFunc(a.Batches, func(b wire.Batch) bool { return !complete(&b) })
 	case *wire.Words:
 		return a.Schema == wire.SchemaWords
 	case *wire.Resolved:

@@ -57,7 +57,7 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	}
 
 	// If the workstation has no local copy of the order's command, `order show` asks the machine for it.
-	w.sys("find", w.dir+"/home", "-name", "m_*.backup", "-delete")
+	w.sys("find", w.dir+"/home", "-name", "batch.backup.*", "-delete")
 	if out := w.must("fleet", "order", "show", "backup"); !strings.Contains(out, "command:   sh -s\n") {
 		t.Errorf("want the command of the order, got %s", out)
 	}

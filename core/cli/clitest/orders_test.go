@@ -3,13 +3,21 @@ package clitest
 import (
 	"context"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"crypto/ed25519"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
@@ -31,13 +39,13 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // cmdReport is the script command `report MACHINE ID STATE [EXIT|CODE]`. The machine asks the plane
-// for an order, and must get the one with this ID. Then it reports the state of that order.
+// for an order, and must get the one with this ID, or any order for *. Then it reports the state of that order.
 func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		p, name, id := current(ts), args[0], args[1]
 		var offer wire.OrderOffer
 		out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
-		if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID != id {
+		if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" || id != "*" && offer.ID != id {
 			return fmt.Errorf("claim: %s, %w", out, err)
 		}
 		r := wire.OrderReport{State: args[2], Claim: offer.Claim}
@@ -50,8 +58,47 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		body, err := json.Marshal(r)
 		if err == nil {
-			_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", id, 1), string(body))
+			_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
 		}
 		return err
+	})
+}
+
+// cmdAddress is the script command `address MACHINE…`. It records an address for orders for each machine, and writes a
+// key that signs orders to the file "key".
+func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(context.Context) error {
+		p := current(ts)
+		state, err := operator.DirsOf(ts.Getenv).OpenPlane(p.url)
+		if err != nil {
+			return err
+		}
+		for _, name := range args {
+			key, err := order.NewKey()
+			if err != nil {
+				return err
+			}
+			address := order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: key.Recipient()}
+			if err := state.KeepAddress(p.machines[name].id, operator.Address{Name: name, Value: address.String()}); err != nil {
+				return err
+			}
+		}
+		block, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "")
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(ts.MkAbs("key"), pem.EncodeToMemory(block), 0o600)
+	})
+}
+
+// cmdNoOrder is the script command `noorder MACHINE`. The machine asks the plane for an order, and must get none.
+func cmdNoOrder(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error {
+		var offer wire.OrderOffer
+		out, err := current(ts).ask(ctx, args[0], wire.PathOrderClaim, `{"idle":true}`)
+		if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID != "" {
+			return fmt.Errorf("claim: %s, %w", out, err)
+		}
+		return nil
 	})
 }

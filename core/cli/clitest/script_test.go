@@ -78,6 +78,8 @@ func TestScripts(t *testing.T) {
 			"check":   cmdCheck,
 			"order":   cmdOrder,
 			"report":  cmdReport,
+			"address": cmdAddress,
+			"noorder": cmdNoOrder,
 			"mode":    cmdMode,
 			"lines":   cmdLines,
 			"width":   cmdWidth,

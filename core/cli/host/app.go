@@ -32,7 +32,8 @@ func Main(args []string, std command.IO, b Build) int {
 
 // App returns the program fleet with all of its commands.
 func App(getenv func(string) string, b Build) *command.App {
-	commands := merge(ownCommands(b), cli.Commands(b.Version, reach.OverLinks()))
+	via := reach.OverLinks()
+	commands := merge(ownCommands(b, via), cli.Commands(b.Version, via))
 	app := cli.App(getenv, b.Version, arrange(commands))
 	app.External = func() []*command.Command { return localcmd.ExternalCommands(getenv("PATH")) }
 	itself := func() *command.App { return app }
@@ -43,7 +44,7 @@ func App(getenv func(string) string, b Build) *command.App {
 
 // ownCommands returns the commands that fleet-front leaves to this program. A group without a summary adds its
 // subcommands to the group of the same name in fleet-front.
-func ownCommands(b Build) []*command.Command {
+func ownCommands(b Build, via reach.Reach) []*command.Command {
 	return []*command.Command{
 		approveCommand(b),
 		artifactCommand(b),
@@ -54,6 +55,7 @@ func ownCommands(b Build) []*command.Command {
 		pluginCommand(b),
 		proxyCommand(b),
 		rollbackCommand(b),
+		runCommand(b, via),
 		signChangeCommand(b),
 		signStatementCommand(b),
 		signersCommand(b),
@@ -63,7 +65,7 @@ func ownCommands(b Build) []*command.Command {
 		updateCommand(b),
 		{Name: "host", Sub: []*command.Command{hostLinkCommand(b), hostAudienceCommand(b)}},
 		{Name: "mux", Sub: []*command.Command{muxServeCommand(b)}},
-		{Name: "order", Sub: []*command.Command{orderSubmitCommand(b)}},
+		{Name: "order", Sub: []*command.Command{orderSubmitCommand(b, via), orderRetryCommand(b, via), orderCancelCommand(b, via), orderRunCommand(b, via)}},
 	}
 }
 

@@ -60,8 +60,9 @@ var hostileLines = map[string]string{
 	"workspace create": "workspace create " + evilID + " w", "workspace ls": "workspace ls " + evilID, "workspace show": "workspace show " + evilID + " w", "workspace rm": "workspace rm " + evilID + " w",
 	"stop": "stop " + evilID, "start": "start " + evilID, "restart": "restart " + evilID, "drain": "drain " + evilID, "undrain": "undrain " + evilID,
 	"host audience": "host audience " + evilID + " " + hostileAddress,
-	"order submit":  "order submit " + evilID + " --id " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x", "order wait": "order wait x",
-	"order cancel": "order cancel x", "order output": "order output x",
+	"order submit":  "order submit " + evilID + " --id " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x|order show many", "order wait": "order wait x|order wait many",
+	"order cancel": "order cancel x|order cancel many|order cancel x --running --sign-key $PRIVATE", "order output": "order output x|order output many", "order retry": "order retry x",
+	"run": "run " + evilID + " --sign-key $PRIVATE -- true", "order run": "order run " + evilID + " --detach --sign-key $PRIVATE -- true",
 	"probe": "probe " + evilID + " --timeout 2s",
 	"audit": "audit", "audit verify": "audit verify",
 	"token add": "token add t --scope read --expires 1h --out $OUT", "token ls": "token ls", "token rm": "token rm t",
@@ -182,8 +183,10 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	on("DELETE "+wire.PathMachines+"/", filled[wire.DeleteAnswer]())
 	on("GET "+wire.PathMachines+"/{id}/log", wire.Log{Machine: evilID, Text: evilLine})
 	on(wire.PathOverview, withSchema[wire.Overview](wire.SchemaOverview))
-	on("GET "+wire.PathOrders, withSchema[wire.Orders](wire.SchemaOrders))
-	on("POST "+wire.PathOrders, filled[wire.OrderRecord]())
+	hostileBatches(mux)
+	on("GET "+wire.PathBatches+"/", filled[wire.Batch]())
+	on("POST "+wire.PathBatches+"/", wire.BatchCancelAnswer{})
+	on(wire.PathOrderSupport, wire.OrderSupport{})
 	on(wire.PathOrders+"/", filled[wire.OrderRecord]())
 	on(wire.PathAudit, withSchema[wire.Audit](wire.SchemaAudit))
 	on(wire.PathAuditHead, filled[wire.AuditHead]())
@@ -204,6 +207,35 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	on(wire.PathEnrollmentApprove, withSchema[wire.Enrolled](wire.SchemaEnrolled))
 	on(wire.PathEnrollmentDeny, withSchema[wire.Enrolled](wire.SchemaEnrolled))
 	return mux
+}
+
+// hostileBatches adds the routes whose answers depend on the request. The ID "many" stands for a batch of two orders.
+func hostileBatches(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+wire.PathBatches, func(w http.ResponseWriter, r *http.Request) {
+		list := withSchema[wire.Batches](wire.SchemaBatches)
+		list.Batches[0].ID = r.FormValue("id")
+		answerJSON(w, list)
+	})
+	mux.HandleFunc("GET "+wire.PathOrders, func(w http.ResponseWriter, r *http.Request) {
+		list := withSchema[wire.Orders](wire.SchemaOrders)
+		if r.FormValue("batch") == "many" {
+			list.Orders = append(list.Orders, list.Orders[0])
+			list.Orders[1].Machine = strings.ReplaceAll(evilID, "a", "b")
+		}
+		answerJSON(w, list)
+	})
+	mux.HandleFunc("POST "+wire.PathBatches, func(w http.ResponseWriter, r *http.Request) {
+		var s wire.BatchSubmission
+		json.NewDecoder(r.Body).Decode(&s)
+		o := filled[wire.OrderRecord]().(wire.OrderRecord)
+		o.ID = s.Orders[0].ID
+		answerJSON(w, wire.BatchSubmitted{Results: []wire.OrderResult{{Order: &o, Known: true}}})
+	})
+}
+
+func answerJSON(w http.ResponseWriter, doc any) {
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(doc)
 }
 
 // hostileTarget connects to the agent of this test.
@@ -322,7 +354,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
-	app := cli.App(getenv, "1", merge(ownCommands(Build{Version: "1"}), cli.Commands("1", via)))
+	app := cli.App(getenv, "1", merge(ownCommands(Build{Version: "1"}, via), cli.Commands("1", via)))
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
 		t.Errorf("%q is still running after 30 seconds", words)

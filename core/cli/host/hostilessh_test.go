@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
@@ -108,7 +109,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := ownCommands(Build{Version: "1"})
+	table := ownCommands(Build{Version: "1"}, reach.OverLinks())
 	there := " u@127.0.0.1 -p " + port + " -i " + dir + "/key"
 	for _, line := range []string{
 		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there, "trust ls", "test" + there, "test --json" + there, "install -v" + there,

@@ -40,7 +40,8 @@ type orderWorld struct {
 	env      map[string]string
 	keyFile  string
 	audience string
-	noRead   bool // the token has only the scope "order"
+	batches  http.Handler // the routes for batches; without them, the plane is a released one
+	noRead   bool         // the token has only the scope "order"
 }
 
 func newOrderWorld(t *testing.T) *orderWorld {
@@ -85,11 +86,25 @@ func newOrderWorld(t *testing.T) *orderWorld {
 			return
 		}
 		w.got = append(w.got, s)
-		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.Machine, State: wire.OrderWaiting})
+		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.Machine, Submitter: "dana", State: wire.OrderWaiting})
 	})
 	mux.HandleFunc("GET "+wire.PathOrders+"/{machine}/{id}", func(out http.ResponseWriter, r *http.Request) {
 		exit := 7
 		answer(out, wire.OrderRecord{ID: r.PathValue("id"), Machine: r.PathValue("machine"), State: wire.OrderDone, Exit: &exit})
+	})
+	mux.HandleFunc("GET "+wire.PathOrders, func(out http.ResponseWriter, r *http.Request) {
+		if r.FormValue("batch") != "" {
+			refuse(out, http.StatusBadRequest, wire.CodeBadRequest)
+			return
+		}
+		answer(out, wire.Orders{Schema: wire.SchemaOrders})
+	})
+	mux.HandleFunc("/", func(out http.ResponseWriter, r *http.Request) {
+		if w.batches == nil {
+			refuse(out, http.StatusNotFound, wire.CodeNotFound)
+			return
+		}
+		w.batches.ServeHTTP(out, r)
 	})
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
@@ -110,6 +125,17 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		t.Fatal(err)
 	}
 	return w
+}
+
+func refuse(out http.ResponseWriter, status int, code string) {
+	out.Header().Set("Content-Type", "application/json")
+	out.WriteHeader(status)
+	json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: code}})
+}
+
+// recorded returns the command that this computer has kept for an order.
+func (w *orderWorld) recorded(o *wire.Order) []wire.Exact {
+	return w.plane.Submissions().Command(wire.OrderRecord{Machine: o.Machine, ID: o.ID, Submitter: "dana"})
 }
 
 func (w *orderWorld) getenv(k string) string { return w.env[k] }
@@ -138,7 +164,14 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := w.signers.VerifyIn(wire.NamespaceOrder, text, signature); err != nil {
+	message, namespace := text, wire.NamespaceOrder
+	if order.IsMember(text) {
+		namespace = wire.NamespaceBatch
+		if text, message, err = order.ParseMember(text); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	if _, err := w.signers.VerifyIn(namespace, message, signature); err != nil {
 		w.t.Error(err)
 	}
 	o, err := wire.ParseOrder(text)
@@ -163,13 +196,13 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 		string(o.Input) != "echo hi\n" || o.TimeoutS != 90 || o.ExpiresAt.Sub(o.SignedAt.Time) != 24*time.Hour || !slices.Equal(o.Argv, []wire.Exact{"sh", "-s", "\xff"}) {
 		t.Errorf("%+v", o)
 	}
-	if got := w.plane.Submitted(o.Machine, o.ID); !slices.Equal(got, o.Argv) {
+	if got := w.recorded(o); !slices.Equal(got, o.Argv) {
 		t.Errorf("this computer recorded the command %q", got)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--id", "nightly-1", "--", "other"); exit != fault.Refused {
 		t.Errorf("another order with the same ID: exit %d: %s", exit, errOut)
 	}
-	if got := w.plane.Submitted(o.Machine, o.ID); !slices.Equal(got, o.Argv) {
+	if got := w.recorded(o); !slices.Equal(got, o.Argv) {
 		t.Errorf("after a refused order with the same ID, this computer knows the command %q", got)
 	}
 }
@@ -206,7 +239,7 @@ func TestSelectorSubmitsOrderForEachMachine(t *testing.T) {
 	w.know(w.laptop.ID, w.address(), "2")
 	w.know(w.server.ID, w.address(), "2")
 	out, errOut, exit := w.run("", "order", "submit", "--all", "--wait", "--", "false")
-	if exit != fault.Partial || len(w.got) != 2 || w.got[0].ID == w.got[1].ID || strings.Count(errOut, "exit status 7\n") != 2 {
+	if exit != fault.Partial || len(w.got) != 2 || w.got[0].ID != w.got[1].ID || strings.Count(errOut, "exit status 7\n") != 2 {
 		t.Errorf("exit %d, %d orders: %s%s", exit, len(w.got), out, errOut)
 	}
 	w.open(w.got[0])

@@ -2,7 +2,6 @@ package host
 
 import (
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -10,17 +9,15 @@ import (
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
 )
 
-// orderKey signs orders with one SSH key.
+// orderKey implements submit.Key. It is not safe for concurrent use.
 type orderKey struct {
 	env   *env
 	plane *operator.Plane
 	file  string // --sign-key, or "" for the login key
 
-	mu     sync.Mutex
 	signer ssh.Signer
 	done   func() // closes the connection to the ssh-agent
 	since  time.Time
@@ -30,20 +27,25 @@ type orderKey struct {
 // deadline, which could otherwise expire while fleet signs orders for many machines.
 const keyFor = 30 * time.Second
 
-func (k *orderKey) sign(at *fanout.One, text []byte) ([]byte, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (k *orderKey) NeedsTouch() (bool, error) {
 	if k.signer == nil || time.Since(k.since) > keyFor {
-		k.drop()
+		k.close()
 		if err := k.open(); err != nil {
-			return nil, err
+			return false, err
 		}
 	}
-	if strings.HasPrefix(k.signer.PublicKey().Type(), "sk-") {
-		at.Notef("touch your security key to sign the order for %s", at.Label())
-		defer k.drop() // reconnect for the next order, because waiting for the touch can use up the connection's deadline
+	return strings.HasPrefix(k.signer.PublicKey().Type(), "sk-"), nil
+}
+
+func (k *orderKey) Sign(message []byte, namespace string) ([]byte, error) {
+	touch, err := k.NeedsTouch()
+	if err != nil {
+		return nil, err
 	}
-	return artifact.Sign(text, k.signer, wire.NamespaceOrder)
+	if touch {
+		defer k.close() // reconnect for the next signature, because waiting for the touch can use up the connection's deadline
+	}
+	return artifact.Sign(message, k.signer, namespace)
 }
 
 func (k *orderKey) open() error {
@@ -58,19 +60,15 @@ func (k *orderKey) open() error {
 		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("name the key with --sign-key FILE")
 	}
-	k.signer, k.done, k.since = signer, done, time.Now()
+	k.signer = signer
+	k.done = done
+	k.since = time.Now()
 	return nil
 }
 
-func (k *orderKey) drop() {
+func (k *orderKey) close() {
 	if k.done != nil {
 		k.done()
 	}
 	k.signer, k.done = nil, nil
-}
-
-func (k *orderKey) close() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.drop()
 }

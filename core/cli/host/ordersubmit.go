@@ -1,213 +1,136 @@
 package host
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"path"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli/ask"
-	"fleet.example/fleet/core/cli/ordercmd"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/submit"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
 type orderSubmitOptions struct {
-	id, replaces           string
-	idSet, replacesSet     bool
-	alone                  bool
-	place                  reach.Place
-	variables              reach.Variables
-	input                  bool
-	timeout, expires       time.Duration
-	timeoutSet, expiresSet bool
-	signKey                string
-	wait                   bool
+	orderOptions
+	wait bool
 }
 
-var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true}
+var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true, Paced: true}
 
-func orderSubmitCommand(b Build) *command.Command {
+func orderSubmitCommand(b Build, via reach.Reach) *command.Command {
 	opts := new(orderSubmitOptions)
 	return &command.Command{
 		Name:    "submit",
 		Args:    "MACHINE|SELECTOR -- CMD…",
 		Summary: "leave a command for a machine",
 		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
-the machine. It prints the ID of the order. A selector submits one order for each machine.
+the machine. It prints the ID of the order. A selector submits a batch, with one order for each
+machine. Unlike with fleet run, an order has no time limit and does not wait for earlier orders.
 
-The machine starts CMD without a shell, in the environment of a session. With -i, the order
-contains standard input, up to 256 KiB. To run a script:
+The machine starts CMD without a shell, in the environment of a session. With --script, it runs
+the file with its #! line, or else with sh. With -i, the order contains standard input. The
+script and the input can have 256 KiB together.
 
-  fleet order submit laptop -i -- sh -s < backup.sh
-
---expires is the time by which the machine must have fetched the order. --timeout limits how
-long the command runs: it gets SIGTERM, and SIGKILL ten seconds later.
+--expires is the time by which the machine must have fetched the order. TIME is a duration from
+now, a local date and time, or RFC 3339. --timeout limits how long the command runs: it gets
+SIGTERM, and SIGKILL ten seconds later.
 
 With --id, you can repeat the command safely: a machine has only one order with this ID. If
-you submit it again with another command, the plane refuses it.
+you submit it again with another command, the plane refuses it. If the order was refused or
+cancelled or has expired, repeating it is an error.
 
 With --replaces, an order cancels the waiting orders with the same KEY. A nightly job
 therefore runs once after the machine was off for a week. With --alone, an order waits until
-nothing else runs on the machine. Until it ends, nothing else can start there.
+nothing else runs on the machine. Until it ends, only an order with --repair can start there.
+
+The plane applies --canary, --parallel and --max-failed, also after fleet has ended: see fleet
+help run.
 
 With --wait, fleet waits until the command has ended. The exit code is then that of the
 command, or 255 if it did not run or fleet itself failed.`,
 		Max:     1,
 		Rest:    command.RestRequired,
 		Instead: fanout.Selectors(),
+		Program: command.Flags{opts.scriptFlag()},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
-			command.Flags{
-				command.String(&opts.id, "id", "", "`ID` of the order (default: a random one)").WasSet(&opts.idSet),
-				command.String(&opts.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").WasSet(&opts.replacesSet),
-				command.Bool(&opts.alone, "alone", "run only while nothing else runs on the machine"),
-			},
-			opts.place.Flags(),
-			opts.variables.Flags(),
-			command.Flags{
-				command.Bool(&opts.input, "i", "put standard input into the order"),
-				command.Duration(&opts.timeout, "timeout", 0, "end the command after it has run for `D`").WasSet(&opts.timeoutSet),
-				command.Duration(&opts.expires, "expires", 0, "drop the order if the machine has not fetched it within `D` (default: 7d, at most 30d)").WasSet(&opts.expiresSet),
-				command.String(&opts.signKey, "sign-key", "", ask.KeyUsage+" (default: your login key)"),
-				command.Bool(&opts.wait, "wait", "wait until the command has ended"),
-			},
+			opts.flags(0, "end the command after it has run for `D`"),
+			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended")},
 			orderSubmitSpec.Flags(),
 		),
-		Run: withEnv(b, opts.run),
+		Run: withEnv(b, func(ctx context.Context, e *env, c *command.Call) error {
+			return opts.ownFailure(runOrderSubmit(ctx, e, c, via, opts))
+		}),
 	}
 }
 
-func (opts *orderSubmitOptions) run(ctx context.Context, e *env, c *command.Call) error {
-	err := opts.submit(ctx, e, c)
-	if f := fault.Of(err); err != nil && opts.wait && !errors.As(err, new(*command.Exit)) && f.Exit != fault.Usage && f.Exit != fault.Interrupted {
-		f.Exit = fault.ExecFailure // distinguishes fleet's own errors from the exit code of the order's command
-		return f
+// ownFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
+func (opts *orderSubmitOptions) ownFailure(err error) error {
+	f := fault.Of(err)
+	if err == nil || !opts.wait || errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+		return err
 	}
-	return err
+	f.Exit = fault.ExecFailure
+	return f
 }
 
-func (opts *orderSubmitOptions) submit(ctx context.Context, e *env, c *command.Call) error {
+// check rejects conflicting flags. "many" says that a selector chooses the machines.
+func (opts *orderSubmitOptions) check(many bool) error {
+	switch {
+	case opts.timeoutSet && opts.timeout == 0:
+		return fault.Usagef("--timeout must be at least 1s")
+	case !many && opts.pacing.maxFailedGiven:
+		return fault.Usagef("--max-failed needs a selector or --all")
+	case !many && opts.pacing.value() != wire.Pacing{}:
+		return fault.Usagef("--canary and --parallel need a selector or --all")
+	}
+	return opts.orderOptions.check()
+}
+
+func runOrderSubmit(ctx context.Context, e *env, c *command.Call, via reach.Reach, opts *orderSubmitOptions) error {
 	spec := orderSubmitSpec
 	if opts.wait {
 		spec.FailureExit = fault.ExecFailure
 	}
-	sel, err := spec.Parse(c)
+	selection, err := spec.Parse(c)
 	if err != nil {
 		return err
 	}
-	if err := opts.check(); err != nil {
+	if err := opts.check(selection.Many()); err != nil {
 		return err
 	}
-	template, err := opts.order(c, time.Now())
+	job, err := opts.job(c, time.Now())
 	if err != nil {
 		return err
 	}
-	p, client, err := e.plane()
+	o, err := newOrderer(e, via, opts.signKey)
 	if err != nil {
 		return err
 	}
-	defer client.Close()
-	s := &submitter{
-		plane:    p,
-		client:   client,
-		order:    template,
-		key:      orderKey{env: e, plane: p, file: opts.signKey},
-		slots:    make(chan struct{}, submitAtOnce),
-		wait:     opts.wait,
-		many:     sel.Many(),
-		identity: reach.Identities(),
-	}
-	defer s.key.close()
-	machines, err := sel.Machines(ctx, c, s.find)
-	if err != nil {
+	defer o.close()
+	if job.Machines, err = selection.Machines(ctx, c, o.findMachine); err != nil {
 		return err
 	}
-	if err := p.SweepSubmitted(time.Now()); err != nil {
-		e.notef("cannot remove the saved commands of old orders: %v", err)
+	if selection.DryRun || len(job.Machines) == 0 {
+		return selection.Each(ctx, c, job.Machines, nil, nil)
 	}
-	s.count = len(machines)
-	return sel.Each(ctx, c, machines, s.one, nil)
-}
 
-func (opts *orderSubmitOptions) check() error {
-	switch {
-	case opts.idSet && !wire.IsOrderID(opts.id):
-		return fault.Usagef("--id %q: %s", opts.id, ordercmd.IDForm)
-	case opts.replacesSet && !wire.IsOrderID(opts.replaces):
-		return fault.Usagef("--replaces %q: %s", opts.replaces, ordercmd.IDForm)
-	case opts.expiresSet && (opts.expires <= 0 || opts.expires > wire.MaxOrderLife):
-		return fault.Usagef("--expires must be more than 0 and at most %dd", int(wire.MaxOrderLife/(24*time.Hour)))
-	case opts.timeoutSet && opts.timeout < time.Second:
-		return fault.Usagef("--timeout must be at least 1s")
-	}
-	return opts.place.Check()
-}
-
-// usualExpiry is the default value for --expires.
-const usualExpiry = 7 * 24 * time.Hour
-
-// order builds the order that each machine gets. The caller fills in the fields that depend on the machine, and the ID
-// if --id is not given.
-func (opts *orderSubmitOptions) order(c *command.Call, now time.Time) (*wire.Order, error) {
-	variables, err := opts.variables.Read(c, opts.input)
+	batch := cmp.Or(opts.id, wire.NewOrderID())
+	job.Stem = batch
+	job.Filter = selection.Filter()
+	plan, err := o.prepare(ctx, submit.Request{Batch: batch, Pacing: opts.pacing.value(), Needs: opts.newFlag(), Jobs: []submit.Job{job}})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	now = now.UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
-	o := &wire.Order{
-		Schema:    wire.SchemaOrderText,
-		ID:        opts.id,
-		Workspace: opts.place.Workspace,
-		Dir:       opts.place.Dir,
-		Replaces:  opts.replaces,
-		Alone:     opts.alone,
-		TimeoutS:  int64((opts.timeout + time.Second - 1) / time.Second),
-		SignedAt:  wire.HashedTime{Time: now},
-		ExpiresAt: wire.HashedTime{Time: now.Add(cmp.Or(opts.expires, usualExpiry))},
-	}
-	for _, word := range c.Rest {
-		o.Argv = append(o.Argv, wire.Exact(word))
-	}
-	if len(variables) > 0 {
-		o.Env = make(map[string]wire.Exact, len(variables))
-		for k, v := range variables {
-			o.Env[k] = wire.Exact(v)
+	if err := plan.Send(ctx); err != nil {
+		for _, entry := range plan.Entries {
+			entry.Err = cmp.Or(entry.Err, err)
 		}
 	}
-	if opts.input {
-		o.Input, err = readOrderInput(c)
-	}
-	return o, err
-}
-
-func readOrderInput(c *command.Call) ([]byte, error) {
-	input, err := io.ReadAll(io.LimitReader(c.Input(), wire.MaxOrderInput+1))
-	if err != nil {
-		return nil, fmt.Errorf("cannot read standard input: %w", err)
-	}
-	if len(input) > wire.MaxOrderInput {
-		return nil, fault.Usagef("standard input is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
-	}
-	if isForeignScript(c.Rest, input) {
-		c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
-	}
-	return input, nil
-}
-
-// isForeignScript reports whether "input" is a shell script in Windows format. That is the case if argv starts
-// a shell and the first input line has a byte order mark or ends in CRLF.
-func isForeignScript(argv []string, input []byte) bool {
-	first := input[:bytes.IndexByte(input, '\n')+1]
-	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
-		!slices.Contains(argv, "-c") && !bytes.Equal(first, textfile.Decode(first))
+	return printSubmitted(ctx, c, o.Client, selection, plan.Entries, opts.wait)
 }

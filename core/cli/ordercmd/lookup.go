@@ -1,9 +1,12 @@
 package ordercmd
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -12,85 +15,209 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// lookUp connects to the plane, and returns the order that an ORDER argument names. The caller must close the client.
-func lookUp(ctx context.Context, c *command.Call, word string) (*planeclient.Client, wire.OrderRecord, error) {
-	p, client, err := operator.Connect(c)
-	if err != nil {
-		return nil, wire.OrderRecord{}, err
-	}
-	o, err := findOrder(ctx, p, client, word)
-	if err != nil {
-		client.Close()
-		return nil, o, err
-	}
-	o.Argv = p.Submitted(o.Machine, o.ID)
-	return client, o, nil
-}
-
+// IDForm describes a valid ID of an order or a batch.
 const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
 
-// findOrder looks up an order that is given as ID or MACHINE/ID.
-func findOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (wire.OrderRecord, error) {
-	var none wire.OrderRecord
-	machine, id, named := strings.Cut(word, "/")
-	if !named {
-		id = machine
+// reference is an ORDER argument: [MACHINE/][PERSON:]ID.
+type reference struct{ machine, person, id string }
+
+func parseReference(word string) (reference, error) {
+	ref := reference{id: word}
+	if machine, rest, named := strings.Cut(ref.id, "/"); named {
+		if err := fanout.CheckWord(machine); err != nil {
+			return ref, err
+		}
+		ref.machine = machine
+		ref.id = rest
 	}
-	if !wire.IsOrderID(id) {
-		return none, fault.Usagef("%q is not the ID of an order: %s", id, IDForm)
+	if person, rest, named := strings.Cut(ref.id, ":"); named {
+		if err := wire.CheckName(person); err != nil {
+			return ref, fault.Usagef("%q is not the name of a person: %s", person, err)
+		}
+		ref.person = person
+		ref.id = rest
 	}
-	if named {
-		machine, err := orderMachine(ctx, p, client, machine)
+	if !wire.IsOrderID(ref.id) {
+		return ref, fault.Usagef("%q is not the ID of an order: %s", ref.id, IDForm)
+	}
+	return ref, nil
+}
+
+// Finder finds the orders that an ORDER argument names.
+type Finder struct {
+	Plane  *operator.Plane
+	Client *planeclient.Client
+
+	person string // see Person; empty until it is known
+}
+
+// Connect returns a Finder for the selected plane. The caller must close its client.
+func Connect(c *command.Call) (*Finder, error) {
+	p, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	f := &Finder{Plane: p, Client: client}
+	if operator.GlobalsOf(c).TokenFile == "" {
+		f.person = p.Person()
+	}
+	return f, nil
+}
+
+// Person returns the name under which the plane stores the caller's orders. An older plane does not tell a token that
+// name, and the result is then the name of the token.
+func (f *Finder) Person(ctx context.Context) (string, error) {
+	if f.person != "" {
+		return f.person, nil
+	}
+	who, err := f.Client.Whoami(ctx)
+	f.person = cmp.Or(who.Person, who.Name)
+	return f.person, err
+}
+
+// Found is what an ORDER argument stands for.
+type Found struct {
+	// Name is an ORDER argument for the same orders.
+	Name string
+	// Batch is nil if the argument names one machine's order, or orders that are no batch.
+	Batch *wire.Batch
+	// Orders is sorted by the machines' names, and has one order for each machine. Argv is set if this computer knows it.
+	Orders []wire.OrderRecord
+}
+
+// Single reports whether the argument stands for exactly one order.
+func (f *Found) Single() bool { return len(f.Orders) == 1 }
+
+// Find looks up an ORDER argument.
+func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
+	ref, err := parseReference(word)
+	if err != nil {
+		return nil, err
+	}
+	found := &Found{Name: word}
+	if ref.machine != "" {
+		o, err := f.onMachine(ctx, ref)
 		if err != nil {
-			return none, err
+			return nil, err
 		}
-		return client.Order(ctx, machine, id)
+		found.Orders = []wire.OrderRecord{o}
+	} else if found.Batch, found.Orders, err = f.onAllMachines(ctx, ref); err != nil {
+		return nil, err
 	}
-	all, err := client.Orders(ctx, wire.OrderFilter{ID: id})
+	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int { return placeOf(a).Compare(placeOf(b)) })
+	local := f.Plane.Submissions()
+	for i, o := range found.Orders {
+		found.Orders[i].Argv = local.Command(o)
+	}
+	return found, nil
+}
+
+func placeOf(o wire.OrderRecord) wire.MachinePlace {
+	return wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
+}
+
+// Machines returns the machine of each order, with its link.
+func (f *Finder) Machines(orders []wire.OrderRecord) ([]fanout.Machine, error) {
+	places := make([]wire.MachinePlace, len(orders))
+	for i, o := range orders {
+		places[i] = placeOf(o)
+	}
+	return fanout.WithLinks(f.Plane, places)
+}
+
+// onAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.
+func (f *Finder) onAllMachines(ctx context.Context, ref reference) (*wire.Batch, []wire.OrderRecord, error) {
+	batch, err := f.batch(ctx, ref)
+	if err != nil {
+		return nil, nil, err
+	}
+	if batch != nil {
+		orders, err := f.Client.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
+		return batch, orders, err
+	}
+	orders, err := f.Client.Orders(ctx, wire.OrderFilter{ID: ref.id, Submitter: ref.person})
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(orders) == 0 {
+		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.id).WithHint("fleet order ls lists the orders")
+	}
+	orders, err = f.ofOnePerson(ctx, ref, orders)
+	return nil, orders, err
+}
+
+// batch returns the batch that a reference names, or nil if there is none.
+func (f *Finder) batch(ctx context.Context, ref reference) (*wire.Batch, error) {
+	batches, err := f.Client.Batches(ctx, ref.id)
+	if err != nil && fault.Of(err).Code != planeclient.CodeNoBatches {
+		return nil, err
+	}
+	var submitters []string
+	for _, b := range batches {
+		submitters = append(submitters, b.Submitter)
+	}
+	submitter, err := f.choose(ctx, ref, submitters)
+	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
+		return &batches[i], nil
+	}
+	return nil, err
+}
+
+// ofOnePerson returns the orders of the submitter whom a reference means.
+func (f *Finder) ofOnePerson(ctx context.Context, ref reference, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
+	var submitters []string
+	for _, o := range orders {
+		submitters = append(submitters, o.Submitter)
+	}
+	submitter, err := f.choose(ctx, ref, submitters)
+	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.Submitter != submitter }), err
+}
+
+// choose returns the submitter whom a reference means: the person that it names, or the caller, or the only one.
+func (f *Finder) choose(ctx context.Context, ref reference, submitters []string) (string, error) {
+	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
 	switch {
-	case err != nil:
-		return none, err
-	case len(all) == 0:
-		return none, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", id).WithHint("fleet order ls lists the orders")
-	case len(all) > 1:
-		names := make([]string, len(all))
-		for i, o := range all {
-			names[i] = orderName(o)
-		}
-		return none, fault.New(fault.Usage, "ambiguous", "%d machines have an order %q: %s", len(all), id, strings.Join(names, ", ")).
-			WithHint("name the machine too, for example %s", names[0])
+	case ref.person != "" || len(submitters) == 0:
+		return ref.person, nil
+	case len(submitters) == 1:
+		return submitters[0], nil
 	}
-	return all[0], nil
+	caller, err := f.Person(ctx)
+	if err != nil || slices.Contains(submitters, caller) {
+		return caller, err
+	}
+	example := submitters[0] + ":" + ref.id
+	if ref.machine != "" {
+		example = ref.machine + "/" + example
+	}
+	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.id, view.Names(submitters)).
+		WithHint("name the person too, for example %s", command.Quote(example))
 }
 
-// orderMachine resolves a MACHINE argument to an ID. If the argument is already an ID, it skips the lookup,
-// which would fail for a deleted machine.
-func orderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (string, error) {
-	if wire.IsMachineID(word) {
-		return word, nil
+// onMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
+// order with this ID.
+func (f *Finder) onMachine(ctx context.Context, ref reference) (wire.OrderRecord, error) {
+	machine, err := orderMachine(ctx, f.Plane, f.Client, ref.machine)
+	if err != nil {
+		return wire.OrderRecord{}, err
 	}
-	m, err := MachineForOrders(ctx, p, client, word)
-	return m.ID, err
-}
-
-// MachineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
-// machines. With such a token, the argument must be an exact name or ID that this computer knows.
-func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
-	l, addressed, local := p.FindAddressed(word)
-	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
-	// another machine's name (R37).
-	m, err := fanout.AtPlane(ctx, client, word, addressed || local != nil)
-	if err == nil || fault.Of(err).Code != wire.CodeForbidden {
-		return fanout.Machine{ID: m.ID, Name: m.Name}, err
+	exact, exactErr := f.Client.Order(ctx, machine, ref.id)
+	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
+		return exact, exactErr
 	}
-	if !addressed && local == nil {
-		var links []operator.Link
-		if links, local = p.Links(); local == nil {
-			l, addressed, local = operator.FindLink(links, word, true)
-		}
+	if exactErr == nil && ref.person != "" && exact.Submitter != ref.person {
+		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q of %s", ref.machine, ref.id, ref.person)
 	}
-	if !addressed && local == nil {
-		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience")
+	if exactErr == nil && exact.Batch != ref.id {
+		return exact, nil
 	}
-	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
+	current, err := f.Client.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.id, Submitter: ref.person})
+	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
+		return exact, err
+	}
+	current, err = f.ofOnePerson(ctx, ref, current)
+	if err != nil || len(current) == 0 {
+		return exact, cmp.Or(err, exactErr)
+	}
+	return current[0], nil
 }

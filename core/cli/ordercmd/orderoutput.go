@@ -3,10 +3,13 @@ package ordercmd
 import (
 	"context"
 	"errors"
-	"strings"
+	"slices"
+	"time"
 
 	"fleet.example/fleet/core/cli/attach"
+	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -15,9 +18,12 @@ import (
 )
 
 func orderOutputCommand(via reach.Reach) *command.Command {
-	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order", Min: 1, Max: 1,
+	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
 		Help: `The output stays on the machine, so fleet connects to the machine over SSH. If the command
 still runs, fleet follows its output until the end. An interrupt ends only this command.
+
+For a batch, each line starts with the name of its machine. fleet skips the orders that have
+not started. The exit code is 3 if it cannot get the output of some machines.
 
 With MACHINE/ID, fleet does not need the plane. The machine keeps the output as long as that
 of other sessions: see fleet help attach.`,
@@ -25,63 +31,145 @@ of other sessions: see fleet help attach.`,
 }
 
 func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach) error {
-	machine, id, named := strings.Cut(c.Arg(0), "/")
-	if named && wire.IsOrderID(id) && fanout.CheckWord(machine) == nil {
-		return orderOutput(ctx, c, via, machine, id)
-	}
-	client, o, err := lookUp(ctx, c, c.Arg(0))
+	ref, err := parseReference(c.Arg(0))
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	if ref.machine != "" {
+		return outputOnMachine(ctx, c, via, ref)
+	}
+	finder, err := Connect(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if !found.Single() {
+		return batchOutput(ctx, c, via, finder, found)
+	}
+	o := found.Orders[0]
 	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
 		return noOutput(o)
 	}
-	return orderOutput(ctx, c, via, o.Machine, o.ID)
-}
-
-func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, machine, id string) error {
-	m, err := via.Find(ctx, c, machine)
+	m, err := via.Find(ctx, c, o.Machine)
 	if err != nil {
 		return err
 	}
+	err = orderOutput(ctx, c, via, m, o.ID)
+	if errors.Is(err, follow.ErrNoSession) {
+		return noOutput(o)
+	}
+	return err
+}
+
+// askWithin is how long outputOnMachine waits for the plane before it goes on without it.
+const askWithin = 2 * time.Second
+
+// outputOnMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
+// record does.
+func outputOnMachine(ctx context.Context, c *command.Call, via reach.Reach, ref reference) error {
+	m, err := via.Find(ctx, c, ref.machine)
+	if err != nil {
+		return err
+	}
+	ref.machine = m.ID
+	o, planeErr := askBriefly(ctx, c, ref)
+	if planeErr != nil {
+		o.ID = latestSubmitted(c, ref)
+	}
+	err = orderOutput(ctx, c, via, m, o.ID)
+	switch {
+	case !errors.Is(err, follow.ErrNoSession):
+		return err
+	case planeErr == nil:
+		return noOutput(o)
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.id)
+}
+
+func askBriefly(ctx context.Context, c *command.Call, ref reference) (wire.OrderRecord, error) {
+	finder, err := Connect(c)
+	if err != nil {
+		return wire.OrderRecord{}, err
+	}
+	defer finder.Client.Close()
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	return finder.onMachine(ctx, ref)
+}
+
+// latestSubmitted returns the ID of the last order that this computer has submitted to a machine in a batch. Without
+// such an order, it returns the ID in the reference.
+func latestSubmitted(c *command.Call, ref reference) string {
+	id := ref.id
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return id
+	}
+	for _, s := range p.Submissions().Of(ref.id) {
+		if slices.Contains(s.Machines, ref.machine) && (ref.person == "" || ref.person == s.Submitter) {
+			id = s.Order
+		}
+	}
+	return id
+}
+
+func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, m fanout.Machine, id string) error {
 	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
-	list, err := agent.Sessions(ctx)
+	session, err := follow.Session(ctx, agent, id)
 	if err != nil {
 		return err
 	}
-	for _, s := range list.Sessions {
-		if s.Order != id {
-			continue
-		}
-		err := attach.Follow(ctx, agent, s.ID)
-		if errors.As(err, new(*command.Exit)) {
-			return nil // the order's exit code does not matter, because the person asked only for the output
-		}
+	err = attach.Follow(ctx, agent, session.ID)
+	if errors.As(err, new(*command.Exit)) {
+		return nil // the order's exit code does not matter, because the person asked only for the output
+	}
+	return err
+}
+
+func batchOutput(ctx context.Context, c *command.Call, via reach.Reach, finder *Finder, found *Found) error {
+	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
+	switch skipped := len(found.Orders) - len(started); {
+	case len(started) > 0 && skipped > 0:
+		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
+	case len(started) > 0:
+	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
+		return fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithHint("fleet order wait %s", command.Quote(found.Name))
+	default:
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
+	}
+	machines, err := finder.Machines(started)
+	if err != nil {
 		return err
 	}
-	if _, client, err := operator.Connect(c); err == nil {
-		defer client.Close()
-		if o, err := client.Order(ctx, m.ID, id); err == nil {
-			return noOutput(o)
-		}
+	ids := map[string]string{}
+	for _, o := range started {
+		ids[o.Machine] = o.ID
 	}
-	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), id)
+	links := follow.NewLinks(via)
+	defer links.Close()
+	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return fanout.Outcome{Printed: true}, links.Print(ctx, one, ids[one.ID])
+	}
+	return fanout.Spec{Streams: true}.List().Each(ctx, c, machines, printOne, nil)
 }
 
 // noOutput returns the error for an order that has no session on its machine.
 func noOutput(o wire.OrderRecord) error {
-	name := orderName(o)
+	name := view.OrderName(o)
 	switch {
 	case !wire.OrderEnded(o.State):
-		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, orderState(o)).
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
 			WithHint("fleet order wait %s", command.Quote(name))
 	case o.StartedAt == nil:
-		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, orderState(o))
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, view.OrderState(o))
 	}
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine has removed the output of the order %s", name)
 }

@@ -2,9 +2,10 @@ package ordercmd
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"time"
 
+	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator/fanout"
@@ -15,8 +16,11 @@ func orderShowCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "show",
 		Args:    "ORDER",
-		Summary: "show one order",
-		Help: `The plane does not know the command of an order. The computer on which the order was submitted keeps the
+		Summary: "show an order or a batch",
+		Help: `For a batch, fleet counts the orders by state and by exit code, and names the machines that failed or still
+wait. fleet order ls --batch lists every order.
+
+The plane does not know the command of an order. The computer on which the order was submitted keeps the
 command for 30 days. Another computer can read the command from the machine over SSH if it has a link to the machine.
 The machine keeps up to 8 KiB of the command until it removes the order's output.`,
 		Min:   1,
@@ -27,11 +31,19 @@ The machine keeps up to 8 KiB of the command until it removes the order's output
 }
 
 func runOrderShow(ctx context.Context, c *command.Call, via reach.Reach) error {
-	client, o, err := lookUp(ctx, c, c.Arg(0))
+	finder, err := Connect(c)
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if !found.Single() {
+		return printBatch(c, finder.Describe(found))
+	}
+	o := found.Orders[0]
 	if len(o.Argv) == 0 && o.StartedAt != nil {
 		err := askForCommand(ctx, c, via, &o)
 		if ctx.Err() != nil {
@@ -41,7 +53,7 @@ func runOrderShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 			c.Notef("cannot ask the machine for the command of the order: %s", err)
 		}
 	}
-	return printOrder(c, o)
+	return PrintOrder(c, o)
 }
 
 // askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
@@ -58,15 +70,13 @@ func askForCommand(ctx context.Context, c *command.Call, via reach.Reach, o *wir
 		return err
 	}
 	defer agent.Close()
-	list, err := agent.Sessions(ctx)
-	if err != nil {
-		return err
+	session, err := follow.Session(ctx, agent, o.ID)
+	if errors.Is(err, follow.ErrNoSession) {
+		return nil
 	}
-	if i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == o.ID }); i >= 0 {
-		o.ArgvCut = list.Sessions[i].ArgvCut
-		for _, word := range list.Sessions[i].Argv {
-			o.Argv = append(o.Argv, wire.Exact(word))
-		}
+	o.ArgvCut = session.ArgvCut
+	for _, word := range session.Argv {
+		o.Argv = append(o.Argv, wire.Exact(word))
 	}
-	return nil
+	return err
 }

@@ -9,12 +9,8 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// orderName returns MACHINE/ID.
-func orderName(o wire.OrderRecord) string {
-	return view.MachineName(o.MachineName, o.Machine) + "/" + o.ID
-}
-
-func printOrder(c *command.Call, o wire.OrderRecord) error {
+// PrintOrder prints the details of one order.
+func PrintOrder(c *command.Call, o wire.OrderRecord) error {
 	if c.WantsJSON() {
 		o.Schema = wire.SchemaOrder
 		return c.Print(o)
@@ -22,8 +18,11 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	w, flush := c.Stdout.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-10s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("id", "%s", o.ID)
+	if o.Batch != "" && o.Batch != o.ID {
+		row("batch", "%s", o.Batch)
+	}
 	row("machine", "%s", strings.TrimSpace(o.MachineName+"  "+o.Machine))
-	row("state", "%s", orderState(o))
+	row("state", "%s", view.OrderState(o))
 	if o.Exit != nil {
 		row("exit", "%d", *o.Exit)
 	}
@@ -42,31 +41,20 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 			row(t.name, "%s", t.at)
 		}
 	}
+	if o.NotBefore != nil {
+		row("earliest", "%s", o.NotBefore)
+	}
 	if o.State == wire.OrderWaiting {
 		row("expires", "%s", o.ExpiresAt)
 	}
 	if o.Alone {
 		row("alone", "nothing else runs at the same time")
 	}
+	if o.Repair {
+		row("repair", "starts beside other orders, and in spite of some blockers")
+	}
 	row("size", "%d bytes", o.SizeBytes)
 	return flush()
-}
-
-// orderState describes an order's state, including what the order is waiting for or why it ended.
-func orderState(o wire.OrderRecord) string {
-	var why []string
-	switch {
-	case o.Silent:
-		return o.State + ", machine silent"
-	case o.State == wire.OrderWaiting:
-		why = o.WaitsFor
-	case o.Code != "":
-		why = []string{o.Code}
-	}
-	if len(why) == 0 {
-		return o.State
-	}
-	return o.State + " (" + strings.Join(why, ", ") + ")"
 }
 
 // commandLine joins argv into a shell-quoted command line.

@@ -1,15 +1,12 @@
 package planecmd
 
 import (
-	"bytes"
 	"context"
 	"reflect"
 	"strings"
-	"time"
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
@@ -17,52 +14,14 @@ import (
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
 // reports this once and tries again.
 func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetch func(context.Context) (wire.Machines, error)) error {
-	list, err := fetch(ctx)
-	if err != nil {
-		return err
-	}
 	draw := watchLines(c, layout)
-	if !c.JSONLines && command.IsTerminal(c.Stdout) && c.Getenv("TERM") != "dumb" {
-		draw = watchScreen(c, layout)
+	if !c.JSONLines && view.CanRedraw(c) {
+		draw = func(list []wire.Machine) error { return view.Redraw(c, layout.grid(list)) }
 	}
-	lost := false
-	for {
-		f := fault.Of(err)
-		switch {
-		case err == nil:
-			lost = false
-			layout.sort(list.Machines)
-			if err := draw(list.Machines); err != nil {
-				return err
-			}
-		case f.Exit != fault.Unreachable:
-			return err
-		case !lost:
-			lost = true
-			c.Notef("fleet: %s; trying again", f.Msg)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(view.WatchInterval):
-		}
-		list, err = fetch(ctx)
-	}
-}
-
-// watchScreen returns a function that replaces the list on the screen.
-func watchScreen(c *command.Call, layout listLayout) func([]wire.Machine) error {
-	return func(list []wire.Machine) error {
-		var b bytes.Buffer
-		s := view.ScreenOf(c)
-		s.W = &b
-		b.WriteString("\x1b[H\x1b[2J")
-		if err := layout.grid(list).Write(s); err != nil {
-			return err
-		}
-		_, err := c.Stdout.Raw().Write(b.Bytes())
-		return err
-	}
+	return view.Watch(ctx, c, fetch, func(list wire.Machines) error {
+		layout.sort(list.Machines)
+		return draw(list.Machines)
+	})
 }
 
 // watchLines returns a function that prints each machine that has changed or left the list. The comparison

@@ -26,8 +26,10 @@ func overviewCommand() *command.Command {
 		Name:    "overview",
 		Summary: "show what needs attention now",
 		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
-checked, the orders that failed within a day, and the machines that a rotation waits for.
-A silent machine is absent although its agent did not say that it stops.
+checked, the machines whose orders are stuck, the orders that failed within a day, and the
+machines that a rotation waits for. A silent machine is absent although its agent did not say
+that it stops. Orders are stuck if the machine is present, and one has waited 15 minutes for a
+blocker or for another order, or has processes that the agent cannot end.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -135,7 +137,15 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 	return doc, err
 }
 
-// concerns returns at most eight table rows. Each names a problem and a command for investigating it.
+// stuckCommand returns the command that shows why orders are stuck.
+func stuckCommand(doc wire.Overview) string {
+	if doc.StuckOrders == 1 && len(doc.Stuck) == 1 {
+		return command.Quote("fleet", "order", "ls", "--machine", view.MachineName(doc.Stuck[0].Name, doc.Stuck[0].ID))
+	}
+	return "fleet order ls --state waiting"
+}
+
+// concerns returns at most nine table rows. Each names a problem and a command for investigating it.
 func concerns(doc wire.Overview) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {
@@ -159,7 +169,8 @@ func concerns(doc wire.Overview) (rows [][]string) {
 		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
 	}
 	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
-	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls")
+	machines(doc.StuckOrders, "with stuck orders", doc.Stuck, stuckCommand(doc))
+	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls --failed")
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		if n := doc.Stragglers[kind]; n > 0 {
 			add(true, "a rotation waits for "+view.Count(n, "machine", "machines"), "fleet rotate "+rotateVerb(kind)+" --status")

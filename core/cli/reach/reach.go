@@ -21,20 +21,6 @@ func OverLinks() Reach {
 	return Reach{Find: fanout.Linked, Open: s.link}
 }
 
-// Identities returns a function that asks a linked machine's agent for its identity. The function first
-// verifies the machine against its SSH account, host key and machine record (R5).
-func Identities() func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
-	via := OverLinks()
-	return func(ctx context.Context, c *command.Call, m fanout.Machine) (*wire.Identity, error) {
-		agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
-		if err != nil {
-			return nil, err
-		}
-		defer agent.Close()
-		return agent.Identity(ctx)
-	}
-}
-
 // server is a reference-counted handle to fleet-host, shared by all of a command's targets.
 type server struct {
 	resolver func(getenv func(string) string) sshconfig.Resolver

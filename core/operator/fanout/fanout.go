@@ -52,6 +52,9 @@ type Spec struct {
 	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
 	// once, and cancels its running work after --max-failed failures.
 	Cheap bool
+	// Paced means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
+	// itself, and Each applies neither. A paced command must be Cheap.
+	Paced bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
 	// Previews means that the command implements --dry-run itself. Spec.Over then calls the Do function in a
@@ -114,7 +117,7 @@ type Do func(ctx context.Context, o *One) (Outcome, error)
 
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
-	"exec":      "fleet order submit MACHINE -- CMD",
+	"exec":      "fleet run MACHINE -- CMD",
 	"logs":      "fleet logs MACHINE --request --wait",
 	"update":    "create a bundle with fleet artifact bundle, then run it on the machine",
 	"rollback":  "run agentd update with an older bundle on the machine",

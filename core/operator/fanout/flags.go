@@ -45,6 +45,9 @@ func (s Spec) flags(o *options) command.Flags {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
 	}
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines").WasGiven(&o.dryRunGiven))
+	if s.Paced {
+		return flags
+	}
 	if s.Cheap {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
 	}

@@ -78,7 +78,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do D
 	if streams {
 		out, errOut := &lines{render: outputs(m, wire.StreamStdout), out: c.Stdout.Raw()}, &lines{render: outputs(m, wire.StreamStderr), out: c.Stdout.Raw()}
 		o.Out, o.Err = out, errOut
-		flush = func() error { return errors.Join(out.flush(), errOut.flush()) }
+		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
 	what, err := do(ctx, o)
 	if ferr := flush(); ferr != nil {
@@ -283,7 +283,7 @@ func (r *run) part(m Machine) (*One, func() error) {
 	}
 	call.Stdin, call.Stdout, call.Stderr = strings.NewReader(""), command.NewText(out), command.NewText(notes)
 	return &One{Machine: m, Call: &call, Out: out, Err: errOut}, func() error {
-		return errors.Join(out.flush(), errOut.flush(), notes.flush())
+		return errors.Join(out.Flush(), errOut.Flush(), notes.Flush())
 	}
 }
 

@@ -48,6 +48,20 @@ func (s *Selection) bySelector() bool { return s.all || s.filter != (wire.Machin
 // Selector returns the label selector.
 func (s *Selection) Selector() string { return s.filter.Selector }
 
+// Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
+// names the machines.
+func (s *Selection) Filter() *wire.MachineFilter {
+	if !s.bySelector() {
+		return nil
+	}
+	return &s.filter
+}
+
+// List returns a Selection that prints a list of results, for a command that finds its machines by itself.
+func (s Spec) List() *Selection {
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, spec: s, all: true}
+}
+
 // Parse reads the arguments and flags that select machines. It does not connect.
 func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	f, err := Filter(c)
@@ -130,7 +144,7 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 		if err != nil {
 			return nil, err
 		}
-		if out, err = withLinks(p, list); err != nil {
+		if out, err = WithLinks(p, list); err != nil {
 			return nil, err
 		}
 	}
@@ -158,7 +172,8 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	}), nil
 }
 
-func withLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
+// WithLinks returns the machines together with the links that this computer has for them.
+func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	links, err := p.Links()
 	if err != nil {
 		return nil, err

@@ -78,8 +78,8 @@ func (l *lines) pass(b []byte) {
 	}
 }
 
-// flush writes the unfinished last line, if there is one.
-func (l *lines) flush() error {
+// Flush writes the unfinished last line, if there is one.
+func (l *lines) Flush() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.kept) > 0 {
@@ -100,6 +100,22 @@ func wholeRunes(b []byte) int {
 		}
 	}
 	return len(b)
+}
+
+// LineWriter passes on a machine's output in whole lines. Flush writes the unfinished last line.
+type LineWriter interface {
+	io.Writer
+	Flush() error
+}
+
+// PrefixedLines returns a writer that starts each line with the label.
+func PrefixedLines(out io.Writer, label string) LineWriter {
+	return &lines{render: prefixed(label), out: out}
+}
+
+// JSONLines returns a writer that turns each line into a wire.Output document.
+func JSONLines(out io.Writer, m Machine, stream string) LineWriter {
+	return &lines{render: outputs(m, stream), out: out}
 }
 
 // asItIs is the renderer for JSON output. It appends the line unchanged.

@@ -72,7 +72,7 @@ func TestLongLineIsSplit(t *testing.T) {
 			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.kept), maxLine)
 		}
 	}
-	l.flush()
+	l.Flush()
 	all := ""
 	for line := range strings.Lines(got.String()) {
 		var o wire.Output
@@ -107,8 +107,8 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 			}
 			rest = rest[n:]
 		}
-		l.flush()
-		h.flush()
+		l.Flush()
+		h.Flush()
 		var all []byte
 		for line := range bytes.Lines(got.Bytes()) {
 			var o wire.Output

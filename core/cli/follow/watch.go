@@ -1,0 +1,296 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/backoff"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+// Member is a machine of a batch.
+type Member struct {
+	fanout.Machine
+	Order wire.OrderRecord
+	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
+	Err error
+}
+
+// Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
+type Waker interface {
+	Reaches(m fanout.Machine) bool
+	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
+}
+
+// Watch follows the orders of a batch, and reports each result as it arrives.
+//
+// One goroutine makes all decisions, from the latest records. Work on a machine runs beside it as a task, at most one
+// for each machine, and is never queued: a task starts when there is room and the record still calls for it. A result
+// is printed after the machine's output.
+type Watch struct {
+	Call  *command.Call
+	Plane Plane
+	Batch string // the name of the batch in commands that the person can type
+	// Prefixed starts each line of output with the machine's name.
+	Prefixed bool
+	// Patient makes the watch wait for stalled orders too.
+	Patient bool
+	// Limit, if not 0, ends the watch after this time.
+	Limit time.Duration
+	// Source and Waker can be nil. Without a Source, no output is printed.
+	Source Source
+	Waker  Waker
+}
+
+const (
+	pickUpsAtOnce = fanout.DefaultParallel
+	outputsAtOnce = 64
+	// giveUpAfter is how long a watch that waits only for output goes on while no machine answers. Without it, a large
+	// batch whose links lead nowhere would take minutes to end.
+	giveUpAfter = 2 * connectWithin
+)
+
+// watched is the state of one member.
+type watched struct {
+	Member
+	busy     bool // a task runs
+	started  bool // the agent has said that the order runs; the plane may not know it yet
+	fetched  bool // the output was printed, or fleet has given up on it
+	reported bool
+
+	woken    bool      // the agent was told to pick up at least once
+	deaf     bool      // telling it again is useless
+	wakeFrom time.Time // it is told again only on the basis of a later poll
+	pauses   backoff.Pauses
+}
+
+// task is the result of some work on a machine.
+type task struct {
+	member  *watched
+	pickUp  bool // otherwise the task has printed the output
+	started bool
+	err     error
+}
+
+// watching is the state of one call of Watch.Run.
+type watching struct {
+	*Watch
+	follower *Follower
+	report   *report
+	members  []*watched
+
+	tasks            sync.WaitGroup
+	finished         chan task
+	pickUps, outputs int       // the tasks that run
+	failedTasks      int       // how many tasks in a row have failed
+	pickedUp         time.Time // when the last pickup ended
+	progressed       time.Time // when a machine last answered, or an order was last seen to proceed
+}
+
+// Run follows the members until each has a result or is stalled, prints the summary, and returns the command's error.
+// The members are sorted by name.
+func (w *Watch) Run(ctx context.Context, members []Member) error {
+	s := w.begin(members)
+	within, cancel := context.WithCancel(ctx)
+	if w.Limit > 0 {
+		defer time.AfterFunc(w.Limit, cancel).Stop()
+	}
+	err := s.follow(within)
+	timedOut := within.Err() != nil
+	cancel()
+	s.tasks.Wait()
+	s.report.hideCount()
+	switch {
+	case ctx.Err() != nil && err != nil:
+		return Interrupted("batch", w.Batch)
+	case err != nil && !timedOut:
+		return leftRunning(err, w.Batch)
+	}
+	return s.conclude()
+}
+
+// leftRunning adds to an error of fleet itself that the batch goes on.
+func leftRunning(err error, batch string) error {
+	f := fault.Of(err)
+	hint := "the batch goes on; to follow it: fleet order wait " + command.Quote(batch)
+	if f.Hint != "" {
+		hint = f.Hint + "\n" + hint
+	}
+	return f.WithHint("%s", hint)
+}
+
+// Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.
+func (w *Watch) Detach(members []Member) error {
+	s := w.begin(members)
+	s.report.detached = true
+	return s.conclude()
+}
+
+func (w *Watch) begin(members []Member) *watching {
+	s := &watching{Watch: w, report: newReport(w, members), finished: make(chan task, pickUpsAtOnce+outputsAtOnce), progressed: time.Now()}
+	var orders []wire.OrderRecord
+	for _, m := range members {
+		s.members = append(s.members, &watched{Member: m, pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
+		if m.Err == nil {
+			orders = append(orders, m.Order)
+		}
+	}
+	s.follower = New(w.Call, w.Plane, orders)
+	s.follower.call = s.report.notes()
+	return s
+}
+
+func (s *watching) conclude() error {
+	for _, m := range s.members {
+		if !m.reported {
+			s.report.result(m.Member)
+		}
+	}
+	return s.report.conclude()
+}
+
+func (s *watching) follow(ctx context.Context) error {
+	for {
+		done := s.step(ctx)
+		if err := s.report.broken(); err != nil || done {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case t := <-s.finished:
+			s.finish(t)
+			if s.follower.untilDue() > 0 {
+				continue
+			}
+		case <-time.After(s.follower.untilDue()):
+		}
+		if err := s.follower.poll(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// step starts the tasks and prints the results that the latest records call for. It reports whether the watch is over.
+func (s *watching) step(ctx context.Context) (done bool) {
+	var running, waiting int
+	proceeds := false
+	for _, m := range s.members {
+		if m.reported {
+			continue
+		}
+		if m.Err == nil {
+			m.Order = s.follower.Order(m.ID)
+			s.startTask(ctx, m)
+		}
+		switch {
+		case m.Err == nil && !wire.OrderEnded(m.Order.State):
+			proceeds = proceeds || s.Patient || !Stalled(m.Order)
+			s.report.explainDelay(m.Member)
+			if m.Order.State == wire.OrderWaiting {
+				waiting++
+			} else {
+				running++
+			}
+		case !m.busy && !s.wantsOutput(m):
+			m.reported = true
+			s.report.result(m.Member)
+		}
+	}
+	s.report.showCount(running, waiting)
+	if proceeds {
+		s.progressed = time.Now()
+	}
+	// A pickup can start an order that the plane showed as stalled, so only a later poll tells.
+	uncertain := running+waiting > 0 && s.follower.complete.Before(s.pickedUp)
+	return !proceeds && !uncertain && s.pickUps+s.outputs == 0
+}
+
+func (s *watching) startTask(ctx context.Context, m *watched) {
+	switch {
+	case m.busy:
+	case s.wantsOutput(m):
+		s.startOutput(ctx, m)
+	case s.pickUps < pickUpsAtOnce && s.wantsPickUp(m):
+		s.pickUps++
+		m.busy = true
+		m.woken = true
+		one := fanout.Alone(s.report.notes(), m.Machine)
+		order := m.Order.ID
+		s.tasks.Go(func() {
+			started, err := s.Waker.PickUp(ctx, one, order)
+			s.finished <- task{member: m, pickUp: true, started: started, err: err}
+		})
+	}
+}
+
+func (s *watching) wantsOutput(m *watched) bool {
+	return s.Source != nil && m.Err == nil && !m.fetched && (m.started || m.Order.StartedAt != nil)
+}
+
+func (s *watching) startOutput(ctx context.Context, m *watched) {
+	hopeless := s.failedTasks >= pickUpsAtOnce && time.Since(s.progressed) > giveUpAfter
+	if hopeless || !s.Source.Reaches(m.Machine) {
+		m.fetched = true
+		s.report.outputStays(m.Member)
+		return
+	}
+	if s.outputs == outputsAtOnce {
+		return
+	}
+	s.outputs++
+	m.busy = true
+	one, flush := s.report.streams(m.Machine)
+	order := m.Order.ID
+	s.tasks.Go(func() {
+		err := s.Source.Print(ctx, one, order)
+		s.finished <- task{member: m, err: errors.Join(err, flush())}
+	})
+}
+
+// wantsPickUp reports whether the order could start if its agent asked now.
+func (s *watching) wantsPickUp(m *watched) bool {
+	o := m.Order
+	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf || s.follower.complete.Before(m.wakeFrom) {
+		return false
+	}
+	free := !slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
+	// The plane may not have heard yet that a machine is back or has lost its blocker. Few machines are worth one try.
+	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && Stalled(o) && !slices.Contains(o.WaitsFor, wire.OrderNotBefore)
+	return (free || worthTrying) && s.Waker.Reaches(m.Machine)
+}
+
+func (s *watching) finish(t task) {
+	m := t.member
+	m.busy = false
+	now := time.Now()
+	s.failedTasks++
+	if t.err == nil {
+		s.failedTasks = 0
+		s.progressed = now
+		s.follower.hurry()
+	}
+	if t.pickUp {
+		s.pickUps--
+		s.pickedUp = now
+		m.started = t.started
+		m.deaf = t.err != nil
+		m.wakeFrom = now.Add(m.pauses.Next())
+		return
+	}
+	s.outputs--
+	m.fetched = true
+	switch {
+	case t.err == nil, s.report.broken() != nil:
+	case !s.Source.Reaches(m.Machine):
+		s.report.outputStays(m.Member)
+	default:
+		s.report.outputFailed(m.Member, t.err)
+	}
+}

@@ -1,0 +1,136 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/cli/follow"
+	"fleet.example/fleet/core/cli/ordercmd"
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/submit"
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+)
+
+// orderer holds what the commands that sign orders share. The caller must close it.
+type orderer struct {
+	*ordercmd.Finder
+	env       *env
+	submitter submit.Submitter
+	key       orderKey
+	links     []operator.Link // nil until findMachine has read them
+}
+
+func newOrderer(e *env, via reach.Reach, signKey string) (*orderer, error) {
+	finder, err := ordercmd.Connect(e.call)
+	if err != nil {
+		return nil, err
+	}
+	o := &orderer{Finder: finder, env: e, key: orderKey{env: e, plane: finder.Plane, file: signKey}}
+	o.submitter = submit.Submitter{Call: e.call, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
+	return o, nil
+}
+
+func (o *orderer) close() {
+	o.key.close()
+	o.Client.Close()
+}
+
+// findMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
+// reassign a name to another machine. findMachine therefore returns an error if this computer knows the machine by
+// another name.
+func (o *orderer) findMachine(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
+	var err error
+	if o.links == nil {
+		if o.links, err = o.Plane.Links(); err != nil {
+			return fanout.Machine{}, err
+		}
+	}
+	l, found, err := operator.FindLink(o.links, word, true)
+	if err != nil {
+		return fanout.Machine{}, err
+	}
+	if found {
+		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, nil
+	}
+	m, err := ordercmd.MachineForOrders(ctx, o.Plane, o.Client, word)
+	if err != nil {
+		return m, err
+	}
+	a, err := o.Plane.Address(m.ID)
+	if err != nil {
+		return m, err
+	}
+	known := a.Name
+	if l, found, _ := operator.FindLink(o.links, m.ID, true); found {
+		known = l.Name
+		m.Link = &l
+	}
+	if known != "" && known != m.Name && word != m.ID {
+		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
+			WithHint("if somebody has renamed the machine, use its ID instead of the name")
+	}
+	return m, nil
+}
+
+// prepare removes old local records, and prepares the request.
+func (o *orderer) prepare(ctx context.Context, request submit.Request) (*submit.Plan, error) {
+	if err := o.Plane.SweepSubmitted(time.Now()); err != nil {
+		o.env.notef("cannot remove the saved commands of old orders: %v", err)
+	}
+	return o.submitter.Prepare(ctx, request)
+}
+
+// submitBatch submits a request for fleet run or fleet order retry, and returns its machines for a follow.Watch. It
+// names the machines without an address before anything is signed.
+func (o *orderer) submitBatch(ctx context.Context, request submit.Request) ([]follow.Member, error) {
+	c := o.env.call
+	plan, err := o.prepare(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range plan.Entries {
+		if e.Err != nil && !c.WantsJSON() {
+			follow.NoteFailure(c, e.Label(), e.Err)
+			e.Err = follow.Named(e.Err)
+		}
+	}
+	if err := plan.Send(ctx); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, follow.Interrupted("batch", request.Batch)
+	}
+	var members []follow.Member
+	known := 0
+	for _, e := range plan.Entries {
+		members = append(members, follow.Member{Machine: e.Machine, Order: e.Order, Err: e.Err})
+		if e.Known && e.Err == nil {
+			known++
+		}
+	}
+	if known > 0 && !c.WantsJSON() {
+		c.Notef("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
+	}
+	slices.SortStableFunc(members, func(a, b follow.Member) int { return strings.Compare(a.Name, b.Name) })
+	return members, nil
+}
+
+// follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
+// and prints their output.
+func (o *orderer) follow(ctx context.Context, batch string, members []follow.Member, prefixed, detach bool) error {
+	watch := follow.Watch{Call: o.env.call, Plane: o.Client, Batch: batch, Prefixed: prefixed}
+	if detach {
+		return watch.Detach(members)
+	}
+	links := follow.NewLinks(o.submitter.Via)
+	defer links.Close()
+	watch.Source = links
+	watch.Waker = links
+	return watch.Run(ctx, members)
+}

@@ -1,0 +1,123 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/submit"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+type runOptions struct {
+	orderOptions
+	detach bool
+}
+
+var runSpec = fanout.Spec{Does: "run the command", Several: true, Cheap: true, Paced: true}
+
+func runCommand(b Build, via reach.Reach) *command.Command {
+	opts := new(runOptions)
+	return &command.Command{
+		Name:    "run",
+		Args:    "MACHINE…|SELECTOR -- CMD…",
+		Summary: "run a command or script on machines, now or when they are back",
+		Help: `fleet leaves a signed order for each machine at the plane, so a machine needs neither SSH nor
+to be online. The orders are one batch. A machine runs them one after another, in the sequence
+of their submission. It starts CMD without a shell. With --script, it runs the file with its #!
+line, or else with sh. The script and the input of -i can have 256 KiB together.
+
+fleet waits for the machines that are present, and prints the output of those that your SSH
+reaches. The orders of absent, blocked and silent machines stay at the plane. An interrupt ends
+only the waiting. fleet order wait, show, cancel and retry take the ID of the batch.
+
+The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
+--parallel, --max-failed N starts on N machines, and allows one more for each success. An absent
+machine takes no place. One that goes silent counts as failed until it reports.
+
+TIME is a duration from now, a local date and time, or RFC 3339. The machine itself checks
+--not-before and --expires. --repair overrides disk_floor, memory_floor and groups_changed, but
+not a wrong clock, a drain or a suspected clone. With the same --id, a repeated command runs only
+on the machines that do not have the order.
+
+The exit code is 0 if all succeeded, 3 if some failed, and 8 if none failed and some still wait.
+With one machine that has run the command, it is that of the command.
+
+--jsonl prints output and results as fleet exec does. --json prints one document, with up to
+1 MiB of "stdout" and of "stderr" for each machine. An order that has not ended has the status
+"waiting". The summary has the ID in "batch".
+
+A program named fleet-run on your PATH replaces this command. fleet order run is then the same
+as this command.`,
+		Max:     -1,
+		Rest:    command.RestRequired,
+		Instead: fanout.Selectors(),
+		Program: command.Flags{opts.scriptFlag()},
+		Yields:  true,
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
+			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait")},
+			runSpec.Flags(),
+		),
+		Run: withEnv(b, func(ctx context.Context, e *env, c *command.Call) error { return runRun(ctx, e, c, via, opts) }),
+	}
+}
+
+// orderRunCommand returns fleet order run, which no program on PATH can replace.
+func orderRunCommand(b Build, via reach.Reach) *command.Command {
+	cmd := runCommand(b, via)
+	cmd.Yields = false
+	cmd.Hidden = true
+	return cmd
+}
+
+func runRun(ctx context.Context, e *env, c *command.Call, via reach.Reach, opts *runOptions) error {
+	selection, err := runSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(); err != nil {
+		return err
+	}
+	job, err := opts.job(c, time.Now())
+	if err != nil {
+		return err
+	}
+	o, err := newOrderer(e, via, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer o.close()
+	if job.Machines, err = selection.Machines(ctx, c, o.findMachine); err != nil {
+		return err
+	}
+	if len(job.Machines) == 0 {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
+	}
+	if selection.DryRun {
+		return selection.Each(ctx, c, job.Machines, nil, nil)
+	}
+
+	batch := cmp.Or(opts.id, wire.NewOrderID())
+	job.Stem = batch
+	if opts.idSet {
+		person, err := o.Person(ctx)
+		if err != nil {
+			return err
+		}
+		job.Stem = submit.StemFor(batch, person)
+	}
+	job.Filter = selection.Filter()
+	job.Work.InTurn = !opts.repair
+	members, err := o.submitBatch(ctx, submit.Request{Batch: batch, Pacing: opts.pacing.value(), Needs: "fleet run", Jobs: []submit.Job{job}})
+	if err != nil {
+		return err
+	}
+	return o.follow(ctx, batch, members, selection.Many(), opts.detach)
+}

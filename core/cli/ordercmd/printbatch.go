@@ -1,0 +1,146 @@
+package ordercmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/wire"
+)
+
+// Describe returns the document for several orders. The counts are those of the orders, so that both agree.
+func (f *Finder) Describe(found *Found) wire.Batch {
+	var b wire.Batch
+	if found.Batch != nil {
+		b = *found.Batch
+	} else {
+		b = asBatch(found.Orders)
+	}
+	b.Schema = wire.SchemaBatch
+	b.Orders = found.Orders
+	b.Counts = countOrders(found.Orders)
+	b.Argv = nil
+	b.Script = ""
+	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
+	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
+		b.Argv = b.Orders[0].Argv
+		if s := f.Plane.Submissions().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
+			b.Script = string(s.Work.Argv[0])
+		}
+	}
+	return b
+}
+
+// asBatch describes orders that have the same ID and submitter, but are no batch at the plane.
+func asBatch(orders []wire.OrderRecord) wire.Batch {
+	first := slices.MinFunc(orders, func(a, b wire.OrderRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt.Time) })
+	b := wire.Batch{ID: first.ID, Submitter: first.Submitter, State: wire.BatchDone, Size: len(orders), SubmittedAt: first.SubmittedAt}
+	for _, o := range orders {
+		if o.EndedAt == nil {
+			b.State = wire.BatchActive
+			b.EndedAt = nil
+			break
+		}
+		if b.EndedAt == nil || o.EndedAt.After(b.EndedAt.Time) {
+			b.EndedAt = o.EndedAt
+		}
+	}
+	return b
+}
+
+func countOrders(orders []wire.OrderRecord) wire.BatchCounts {
+	n := wire.BatchCounts{All: len(orders), States: map[string]int{}, Exits: map[int]int{}}
+	for _, o := range orders {
+		n.States[o.State]++
+		if o.State == wire.OrderDone && o.Exit != nil {
+			n.Exits[*o.Exit]++
+		}
+		switch {
+		case o.Succeeded():
+			n.Succeeded++
+		case o.Failed():
+			n.Failed++
+		case o.Silent:
+			n.Silent++
+		}
+	}
+	return n
+}
+
+func printBatch(c *command.Call, b wire.Batch) error {
+	if c.WantsJSON() {
+		return c.Print(b)
+	}
+	w, flush := c.Stdout.Buffered()
+	row := func(name, value string) {
+		if value != "" {
+			w.Printf("%-10s %s\n", name+":", value)
+		}
+	}
+	row("batch", b.ID)
+	row("state", b.State)
+	switch {
+	case b.Script != "":
+		row("script", commandLine(b.Argv))
+	case len(b.Argv) > 0:
+		row("command", commandLine(b.Argv))
+	case slices.ContainsFunc(b.Orders, func(o wire.OrderRecord) bool { return len(o.Argv) > 0 }):
+		row("command", "not the same for all machines")
+	}
+	row("pacing", pacingWords(b.Pacing))
+	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt, b.Submitter))
+	if b.Round > 0 {
+		row("retries", strconv.Itoa(b.Round))
+	}
+	if b.EndedAt != nil {
+		row("ended", b.EndedAt.String())
+	}
+	row("machines", machineWords(b))
+	var exits []string
+	for _, exit := range slices.Sorted(maps.Keys(b.Counts.Exits)) {
+		exits = append(exits, fmt.Sprintf("%d on %s", exit, view.Count(b.Counts.Exits[exit], "machine", "machines")))
+	}
+	row("exit", strings.Join(exits, ", "))
+	printGroups(w, b.Orders)
+	return flush()
+}
+
+func pacingWords(p wire.Pacing) string {
+	var flags []string
+	add := func(flag string, n int) {
+		if n > 0 {
+			flags = append(flags, fmt.Sprintf("%s %d", flag, n))
+		}
+	}
+	add("--canary", p.Canary)
+	add("--parallel", p.Parallel)
+	add("--max-failed", p.MaxFailed)
+	return strings.Join(flags, " ")
+}
+
+func machineWords(b wire.Batch) string {
+	text := fmt.Sprintf("%d: %d ok, %d failed", b.Counts.All, b.Counts.Succeeded, b.Counts.Failed)
+	if missing := b.Size - b.Counts.All; missing > 0 {
+		text += fmt.Sprintf("; the plane lacks the orders for %d more", missing)
+	}
+	return text
+}
+
+// printGroups prints one line for each outcome, with the number of its orders and their machines.
+func printGroups(w *command.Text, orders []wire.OrderRecord) {
+	groups := map[string][]string{}
+	for _, o := range orders {
+		outcome := view.OrderState(o)
+		if o.Exit != nil {
+			outcome += fmt.Sprintf(", exit %d", *o.Exit)
+		}
+		groups[outcome] = append(groups[outcome], view.MachineName(o.MachineName, o.Machine))
+	}
+	for _, outcome := range slices.Sorted(maps.Keys(groups)) {
+		w.Printf("  %d %s: %s\n", len(groups[outcome]), outcome, view.Names(groups[outcome]))
+	}
+}

@@ -1,0 +1,52 @@
+package view
+
+import (
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// OrderName returns MACHINE/ID.
+func OrderName(o wire.OrderRecord) string {
+	return MachineName(o.MachineName, o.Machine) + "/" + o.ID
+}
+
+// OrderState describes an order's state, including what the order is waiting for or why it ended.
+func OrderState(o wire.OrderRecord) string {
+	var why []string
+	switch {
+	case o.Silent:
+		return o.State + ", machine silent"
+	case o.State == wire.OrderWaiting:
+		why = o.WaitsFor
+	case o.Code != "":
+		why = []string{o.Code}
+	}
+	if o.Stop != "" && !wire.OrderEnded(o.State) {
+		why = append(why[:len(why):len(why)], StopWords(o.Stop))
+	}
+	if len(why) == 0 {
+		return o.State
+	}
+	return o.State + " (" + strings.Join(why, ", ") + ")"
+}
+
+// StopWords describes a value of wire.OrderRecord.Stop.
+func StopWords(stop string) string {
+	if stop == wire.StopSent || stop == wire.StopAccepted {
+		return "stop " + stop
+	}
+	return "stop refused: " + stop
+}
+
+// namesShown is how many names Names lists.
+const namesShown = 20
+
+// Names joins names with commas. It only counts the end of a long list.
+func Names(names []string) string {
+	if len(names) <= namesShown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShown], ", "), len(names)-namesShown)
+}
