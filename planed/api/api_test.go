@@ -171,6 +171,12 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"GET /v1/orders":                               readOrder,
 		"GET /v1/orders/{machine}/{id}":                readOrder,
 		"POST /v1/orders/{machine}/{id}/cancel":        order,
+		"POST /v1/orders/stops":                        order,
+		"POST /v1/orders/support":                      readOrder,
+		"POST /v1/batches":                             order,
+		"GET /v1/batches":                              readOrder,
+		"GET /v1/batches/{submitter}/{id}":             readOrder,
+		"POST /v1/batches/{submitter}/{id}/cancel":     order,
 		"POST /v1/orders/claim":                        {"machine"},
 		"POST /v1/orders/{id}/renew":                   {"machine"},
 		"POST /v1/orders/{id}/state":                   {"machine"},
@@ -219,7 +225,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		base := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 		for kind := range base.creds {
 			w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-			path := strings.NewReplacer("{id}", w.id, "{machine}", w.id, "{name}", "read", "{fingerprint}", "SHA256:x").Replace(rt.Path)
+			path := strings.NewReplacer("{id}", w.id, "{machine}", w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
 			want := false
@@ -245,7 +251,8 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 		}
 		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs
 		// an order only if one of its signers has signed it.
-		if rt.Path != wire.PathMachines+"/{id}/requests" && rt.Path != wire.PathRotations+"/{kind}" && !strings.HasPrefix(rt.Path, wire.PathOrders) {
+		aboutOrders := strings.HasPrefix(rt.Path, wire.PathOrders) || strings.HasPrefix(rt.Path, wire.PathBatches)
+		if rt.Path != wire.PathMachines+"/{id}/requests" && rt.Path != wire.PathRotations+"/{kind}" && !aboutOrders {
 			t.Errorf("%s %s changes something and is open to tokens", rt.Method, rt.Path)
 		}
 	}

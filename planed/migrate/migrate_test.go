@@ -78,6 +78,9 @@ func newPlane(t testing.TB, machines int) Options {
 		_, _, err = s.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: name, Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}, by, now)
 		must(t, err)
 	}
+	paced := wire.OrderSubmission{Machine: id, ID: "c", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
+	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{ID: "c", Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
+	must(t, err)
 	must(t, s.Enroll(ctx, key, enroll.Request{Installation: key, Credential: key, Poll: key, At: now, ExpiresAt: now.Add(time.Hour)}))
 	return Options{Dir: dir, Pause: func(context.Context) error { return nil }}
 }
@@ -102,8 +105,10 @@ func describe(t *testing.T, dir string) string {
 	must(t, s.EachMachine(t.Context(), func(r *machine.Row) error { return json.NewEncoder(rows).Encode(r) }))
 	head, err := s.AuditHead(t.Context())
 	must(t, err)
+	batches, err := s.Batches(t.Context(), store.BatchFilter{Limit: 9, Now: time.Now()}, storetest.Owner)
+	must(t, err)
 	n := s.Stats()
-	return fmt.Sprint(rows.Sum(nil), head, s.CountOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
+	return fmt.Sprint(rows.Sum(nil), head, batches, s.CountOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
 }
 
 // serving reports which of the two stores a plane could open.

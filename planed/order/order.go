@@ -57,6 +57,7 @@ type Order struct {
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
 	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order; kept in memory only
+	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
 	Terms     Terms     `json:"-"` // stored separately
 	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
 }
@@ -122,7 +123,7 @@ func (o *Order) Failed(now time.Time) bool {
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease.
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
-// receive reports.
+// receive reports. However, an order that was found silent before then stays silent (see Order.Unheard).
 func (o *Order) Silent(now, opened time.Time) bool {
 	last := o.ClaimedAt
 	for _, t := range []time.Time{o.RenewedAt, opened} {
@@ -130,7 +131,7 @@ func (o *Order) Silent(now, opened time.Time) bool {
 			last = t
 		}
 	}
-	return o.Held() && now.Sub(last) > Lease
+	return o.Held() && (o.Unheard || now.Sub(last) > Lease)
 }
 
 // Claim records that the order was delivered to its machine. Only the first delivery is audited, because a

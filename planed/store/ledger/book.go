@@ -196,10 +196,38 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 	return queue, nil
 }
 
+// recall fills in what order.Order.Silent needs.
+func (b *book) recall(orders []*order.Order, now time.Time) error {
+	held := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.Held() })
+	var numbers, batches []uint64
+	for _, o := range held {
+		numbers, batches = append(numbers, o.Number), append(batches, o.Terms.BatchNumber)
+	}
+	b.PrefetchRenewals(numbers)
+	b.PrefetchKeys(Batches, numberKeys(batches))
+	for _, o := range held {
+		o.RenewedAt = b.Renewed(o.Number)
+		batch, err := b.batch(o.Terms.BatchNumber)
+		if err != nil {
+			return err
+		}
+		if batch == nil {
+			continue
+		}
+		if err := b.review(batch, now); err != nil {
+			return err
+		}
+		o.Unheard = batch.Silent(o.Number)
+	}
+	return nil
+}
+
 // describe fills in what a view of these orders needs besides their records: when their machines last reported, and for
 // what they wait.
 func (b *book) describe(orders []*order.Order, now time.Time) error {
-	recallOrders(b, orders)
+	if err := b.recall(orders, now); err != nil {
+		return err
+	}
 	waiting := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	if _, err := prefetchQueues(b, machinesOf(waiting)); err != nil {
 		return err
@@ -242,7 +270,9 @@ func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Ta
 	if err != nil {
 		return tally, err
 	}
-	recallOrders(b, orders)
+	if err := b.recall(orders, now); err != nil {
+		return tally, err
+	}
 	for _, o := range orders {
 		if o.Unnoted() || o.State == wire.OrderWaiting && batch.Closed != "" {
 			b.leftover[batch.Number] = true

@@ -137,7 +137,11 @@ func (s *Ledger) CancelOrder(ctx context.Context, machine, id string, by machine
 		if !o.Sees(by) {
 			return nil, store.ErrNotFound
 		}
-		events, err := recallOrder(t, o).Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
+		// Use the book of a snapshot, because a refused cancel must not write.
+		if err := s.readBook(t).recall([]*order.Order{o}, now); err != nil {
+			return nil, err
+		}
+		events, err := o.Cancel(by, o.Silent(now, s.backend.Epoch().Opened), now)
 		if err != nil || len(events) == 0 {
 			return o, err
 		}

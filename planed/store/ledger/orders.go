@@ -245,28 +245,6 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 	return t.Append(slices.Concat(events, ofBatch)...)
 }
 
-// recallOrder fills in o.RenewedAt, which is stored separately from the rest of the order.
-func recallOrder(t Reader, o *order.Order) *order.Order {
-	if o.Held() {
-		o.RenewedAt = t.Renewed(o.Number)
-	}
-	return o
-}
-
-// recallOrders is like recallOrder for many orders.
-func recallOrders(t Reader, all []*order.Order) {
-	var numbers []uint64
-	for _, o := range all {
-		if o.Held() {
-			numbers = append(numbers, o.Number)
-		}
-	}
-	t.PrefetchRenewals(numbers)
-	for _, o := range all {
-		recallOrder(t, o)
-	}
-}
-
 // joined returns the caller with By.Joined filled in.
 func joined(t Reader, by machine.By) (machine.By, error) {
 	p, _, err := get[personRecord](t, Persons, by.Person)

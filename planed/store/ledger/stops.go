@@ -43,8 +43,7 @@ func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by mac
 				orders = append(orders, o)
 			}
 		}
-		recallOrders(t, orders)
-		return results, nil
+		return results, s.bookOf(t).recall(orders, now)
 	})
 }
 

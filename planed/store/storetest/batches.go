@@ -34,6 +34,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StrangerCannotUseUpID", strangerCannotUseUpID},
 		{"NewOwnerSeesRunningOrders", newOwnerSeesRunningOrders},
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
+		{"PacingMatchesModel", pacingMatchesModel},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}

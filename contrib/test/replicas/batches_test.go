@@ -1,0 +1,148 @@
+package replicas
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// mixed is a plane with a replica that knows batches and one that does not.
+type mixed struct {
+	*world
+	current, old string // the URLs of the two replicas
+}
+
+// submit submits a batch for new machines, and returns them.
+func (w *mixed) submit(id string, machines int, pacing wire.Pacing, change func(*wire.OrderSubmission)) (all []*machine) {
+	w.t.Helper()
+	sub := wire.BatchSubmission{ID: id, Pacing: pacing, Size: machines}
+	for i := range machines {
+		m := w.admit(fmt.Sprint(id, "-", i))
+		o := wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.Of(id).Digest().Hex(),
+			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
+		if change != nil {
+			change(&o)
+		}
+		all, sub.Orders = append(all, m), append(sub.Orders, o)
+	}
+	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, sub))
+	return all
+}
+
+// offers checks which order a replica hands out to a machine. "" means none.
+func (w *mixed) offers(url string, m *machine, want string) {
+	w.t.Helper()
+	if offer := get[wire.OrderOffer](w.world, url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{Idle: true})); offer.ID != want {
+		w.t.Errorf("the machine gets the order %q, want %q", offer.ID, want)
+	}
+}
+
+// tellsOld sends a report to the released replica.
+func (w *mixed) tellsOld(m *machine, id string, report wire.OrderReport) {
+	w.t.Helper()
+	w.expect(200, w.old, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
+}
+
+func (w *mixed) batchIs(id, state, counts string) {
+	w.t.Helper()
+	b := get[wire.Batch](w.world, w.current, w.owner.asks("GET "+wire.PathBatches+"/dana/"+id, nil))
+	if got := fmt.Sprint(b.Counts.States); b.State != state || got != "map["+counts+"]" {
+		w.t.Errorf("the batch %s is %s with %s, want %s with %s", id, b.State, got, state, counts)
+	}
+}
+
+func TestReleasedReplicaHandsOutNoOrderWithNewRules(t *testing.T) {
+	slow(t)
+	planed := released.Second.Need(t).Planed()
+	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+	w.a.replace(bin + "/planed")
+	w.current, w.old = w.a.url, w.b.url
+
+	w.newRules()
+	w.resultsCount()
+	w.returnedOrderStaysGuarded()
+	w.cancelAndTransferCount()
+
+	if left := w.sql(`SELECT count(*) FROM record WHERE kind = 'guarded_order'`); strings.TrimSpace(left) != "0" {
+		t.Errorf("%s encrypted texts remain after all orders have ended", left)
+	}
+	w.must(planed, "check", "--data", w.b.dir)
+	w.must("planed", "check", "--data", w.a.dir)
+}
+
+func (w *mixed) newRules() {
+	for id, change := range map[string]func(*wire.OrderSubmission){
+		"turn":   func(o *wire.OrderSubmission) { o.InTurn = true },
+		"repair": func(o *wire.OrderSubmission) { o.Repair = true },
+		"window": func(o *wire.OrderSubmission) { o.NotBefore.Time = time.Now().Add(-time.Minute) },
+	} {
+		m := w.submit(id, 1, wire.Pacing{}, change)[0]
+		if !get[wire.CheckAnswer](w.world, w.old, m.check()).OrdersWaiting {
+			w.t.Errorf("the released replica does not announce the order %s", id)
+		}
+		w.offers(w.old, m, "")
+		w.offers(w.current, m, id)
+		w.offers(w.old, m, "") // as after a lost answer
+		w.tellsOld(m, id, wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+		w.batchIs(id, wire.BatchDone, "done:1")
+	}
+	w.offers(w.old, w.submit("plain", 1, wire.Pacing{}, nil)[0], "plain")
+}
+
+// resultsCount lets only the released replica hear the results.
+func (w *mixed) resultsCount() {
+	m := w.submit("up", 4, wire.Pacing{Canary: 1, Parallel: 1, MaxFailed: 1}, nil)
+	w.offers(w.old, m[0], "")
+	w.offers(w.current, m[0], "up")
+	w.tellsOld(m[0], "up", wire.OrderReport{State: wire.OrderRunning})
+	w.offers(w.current, m[1], "")
+	w.tellsOld(m[0], "up", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.offers(w.old, m[1], "")
+	w.offers(w.current, m[1], "up")
+	w.tellsOld(m[1], "up", wire.OrderReport{State: wire.OrderDone, Exit: new(1)})
+	w.offers(w.old, m[2], "")
+	w.offers(w.current, m[2], "")
+	seen := get[wire.Orders](w.world, w.old, w.owner.asks("GET "+wire.PathOrders+"?id=up&state=cancelled", nil)).Orders
+	if len(seen) != 2 || slices.ContainsFunc(seen, func(o wire.OrderRecord) bool { return o.Code != wire.OrderBatchFailed }) {
+		w.t.Errorf("the released replica shows these cancelled orders: %+v", seen)
+	}
+	w.batchIs("up", wire.BatchFailed, "cancelled:2 done:2")
+}
+
+// returnedOrderStaysGuarded gives orders back to the released replica, which overwrites the time that guards them.
+func (w *mixed) returnedOrderStaysGuarded() {
+	m := w.submit("back", 2, wire.Pacing{Parallel: 1}, nil)
+	for _, one := range m {
+		w.offers(w.current, one, "back")
+		w.tellsOld(one, "back", wire.OrderReport{State: wire.OrderWaiting, Claim: 1, Code: "disk_floor"})
+	}
+	w.offers(w.current, m[0], "") // this claim restores the guard
+	w.await("the released replica to give up the order whose guard it has removed", func() bool {
+		w.offers(w.old, m[1], "")
+		return get[wire.OrderRecord](w.world, w.old, w.owner.asks("GET "+wire.PathOrders+"/"+m[1].id+"/back", nil)).State == wire.OrderCancelled
+	})
+	w.offers(w.old, m[0], "")
+	w.offers(w.current, m[0], "back")
+	w.tellsOld(m[0], "back", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.batchIs("back", wire.BatchDone, "cancelled:1 done:1")
+}
+
+func (w *mixed) cancelAndTransferCount() {
+	m := w.submit("gone", 3, wire.Pacing{Canary: 1}, nil)
+	w.newPerson("mo", "")
+	w.expect(200, w.old, w.owner.asks("POST "+wire.PathOrders+"/"+m[0].id+"/gone/cancel", nil))
+	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[1].id+"/transfer", wire.TransferRequest{To: "mo"}))
+	w.expect(200, w.old, w.owner.asks("POST "+wire.PathMachines+"/"+m[2].id+"/transfer", wire.TransferRequest{To: "mo", KeepOrders: true}))
+	w.batchIs("gone", wire.BatchActive, "cancelled:2 waiting:1")
+	w.offers(w.old, m[2], "")
+	w.offers(w.current, m[2], "gone")
+	w.tellsOld(m[2], "gone", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.batchIs("gone", wire.BatchDone, "cancelled:2 done:1")
+}

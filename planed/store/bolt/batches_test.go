@@ -1,0 +1,186 @@
+package bolt
+
+import (
+	"encoding/json"
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store/ledger"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+var batchTables = []ledger.Table{ledger.OrderTerms, ledger.GuardedOrders, ledger.OrderStops, ledger.Invited, ledger.Batches, ledger.BatchIDs, ledger.BatchOrders}
+
+func BenchmarkBatch(b *testing.B) {
+	s, err := Open(filepath.Join(b.TempDir(), "plane.db"), Options{Create: true, Now: storetest.NewClock(storetest.Base).Now})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer s.Close()
+	storetest.BenchmarkBatch(b, s)
+}
+
+// pacedStore is a store with the batch "up" for three machines. The first machine has claimed its order.
+type pacedStore struct {
+	*Store
+	t     *testing.T
+	clock *storetest.Clock
+	boxes []*storetest.Box
+}
+
+func newPacedStore(t *testing.T, pacing wire.Pacing) *pacedStore {
+	t.Helper()
+	p := &pacedStore{t: t, clock: storetest.NewClock(storetest.Base)}
+	p.Store = open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Now: p.clock.Now})
+	p.boxes = storetest.ManyBoxes(t, p.Store, 3)
+	storetest.SubmitTo(t, p.Store, "up", pacing, p.boxes)
+	if !p.gets(0, storetest.Base) {
+		t.Fatal("the first machine gets no order")
+	}
+	return p
+}
+
+func (p *pacedStore) gets(box int, at time.Time) bool {
+	p.t.Helper()
+	req := p.boxes[box].Request()
+	req.At = at
+	offer, err := p.ClaimOrder(p.t.Context(), req, order.Claim{Idle: true})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return offer.Order != nil
+}
+
+func (p *pacedStore) reopen(o Options) {
+	p.Close()
+	o.Now = p.clock.Now
+	p.Store = open(p.t, p.path, o)
+}
+
+func (p *pacedStore) verify() {
+	p.t.Helper()
+	if problems, err := p.Verify(p.t.Context()); err != nil || len(problems) > 0 {
+		p.t.Error(problems, err)
+	}
+}
+
+// changeBatch edits the record of the batch.
+func (p *pacedStore) changeBatch(change func(*order.Batch)) {
+	p.t.Helper()
+	err := p.do(p.t.Context(), func(t *tx) error {
+		var b order.Batch
+		err := json.Unmarshal(t.Get(ledger.Batches, ledger.SeqKey(1)), &b)
+		change(&b)
+		v, _ := json.Marshal(b)
+		return errors.Join(err, t.Put(ledger.Batches, ledger.SeqKey(1), v))
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func TestRestartDoesNotResumePausedBatch(t *testing.T) {
+	p := newPacedStore(t, wire.Pacing{Parallel: 3, MaxFailed: 1})
+	later := storetest.Base.Add(2 * order.Lease)
+	if p.gets(1, later) {
+		t.Fatal("a silent machine does not pause the batch")
+	}
+	p.clock.Advance(2 * order.Lease)
+	p.reopen(Options{})
+	if p.gets(1, later) {
+		t.Error("the batch goes on after a restart, although the machine has not reported")
+	}
+	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, later); err != nil || b.State != wire.BatchPaused || b.Counts.Silent != 1 {
+		t.Errorf("%+v, %v", b, err)
+	}
+}
+
+// The plane crashes after it has closed a batch, and before it has cancelled the waiting orders.
+func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
+	for name, finish := range map[string]func(*pacedStore){
+		"claims":  func(p *pacedStore) { p.gets(1, storetest.Base); p.gets(2, storetest.Base) },
+		"read":    func(p *pacedStore) { p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base) },
+		"cleanup": func(p *pacedStore) { p.Expire(t.Context(), storetest.Base) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPacedStore(t, wire.Pacing{Parallel: 3})
+			p.reopen(Options{Offline: true}) // without the cleanup that runs in the background
+			p.changeBatch(func(b *order.Batch) { b.Closed = wire.BatchFailed })
+			finish(p)
+			if n := p.CountOrders(); n.Waiting != 0 || n.Claimed != 1 {
+				t.Errorf("%+v", n)
+			}
+			p.verify()
+		})
+	}
+}
+
+func TestOldBatchLeavesNoRecord(t *testing.T) {
+	p := newPacedStore(t, wire.Pacing{Canary: 1})
+	ctx, first := t.Context(), p.boxes[0]
+	_, err := p.StopOrders(ctx, []wire.SealedStop{{Machine: first.ID, Order: "up", Sealed: []byte("stop")}}, storetest.Owner, storetest.Base)
+	_, notReported := p.ReportOrder(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	if err := errors.Join(err, notReported); err != nil {
+		t.Fatal(err)
+	}
+	expired := storetest.Base.Add(48 * time.Hour)
+	for _, at := range []time.Time{expired, storetest.Base.Add(order.KeptFor), expired.Add(order.KeptFor)} {
+		if _, err := p.Batch(ctx, "dana", "up", storetest.Owner, at); err != nil {
+			t.Fatalf("the batch is gone before %s: %v", at, err)
+		}
+		p.Expire(ctx, at)
+		p.verify()
+	}
+	p.db.View(func(t *bbolt.Tx) error {
+		for _, table := range batchTables {
+			if n := t.Bucket([]byte(table)).Stats().KeyN; n > 0 {
+				p.t.Errorf("the table %s has %d records", table, n)
+			}
+		}
+		return nil
+	})
+}
+
+func TestRestoredBackupEndsBatch(t *testing.T) { // R38
+	p := newPacedStore(t, wire.Pacing{Parallel: 1})
+	p.Close()
+	if err := MarkBackup(p.path, storetest.Base); err != nil {
+		t.Fatal(err)
+	}
+	p.reopen(Options{Offline: true, Backup: true})
+	if v, err := p.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
+		t.Fatal(v, err)
+	}
+	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base); err != nil || b.EndedAt == nil || p.gets(1, storetest.Base) {
+		t.Errorf("%+v, %v", b, err)
+	}
+	p.verify()
+}
+
+func TestVerifyFindsAlteredBatch(t *testing.T) {
+	p := newPacedStore(t, wire.Pacing{})
+	p.changeBatch(func(b *order.Batch) { b.Open++ })
+	if problems, err := p.Verify(t.Context()); err != nil || len(problems) != 1 {
+		t.Error(problems, err)
+	}
+}
+
+// A planed without batches has fenced the file. That planed must still refuse it after this one has added its tables.
+func TestAddingTablesKeepsFence(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "plane.db")
+	s := open(t, path, Options{Create: true, Offline: true})
+	err := s.db.Update(func(t *bbolt.Tx) error { return t.DeleteBucket([]byte(ledger.Batches)) })
+	if err := errors.Join(err, s.Fence("token"), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	open(t, path, Options{Fenced: true, Offline: true}).Close()
+	if n := formatOf(t, path); n != formatFence+format {
+		t.Errorf("the format is %d", n)
+	}
+}

@@ -1,0 +1,106 @@
+package storetest
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// Importer is a store that can add many machines at once.
+type Importer interface {
+	store.Store
+	Import(ctx context.Context, rows []*machine.Row, events []audit.Event) error
+}
+
+// ManyBoxes creates the person of Owner, and n machines for this person.
+func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
+	t.Helper()
+	invitation := secret.New("fi_").Digest()
+	until := Base.Add(time.Hour)
+	err := s.Invite(t.Context(), store.Invitation{Actor: "local:test", Digest: invitation, Person: Owner.Person, Role: wire.RoleOwner, At: Base, ExpiresAt: until})
+	if err == nil {
+		_, err = s.Login(t.Context(), store.Login{Fingerprint: "SHA256:d", Key: "k", Invitation: invitation, Session: secret.New("fs_").Digest(), At: Base, ExpiresAt: until})
+	}
+	var rows []*machine.Row
+	for range n {
+		b := &Box{ID: wire.NewMachineID(), Secret: secret.New("fm_")}
+		r, _ := machine.New(b.ID, machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: b.Secret.Digest()}, Base)
+		r.Credential.Proven = true
+		boxes, rows = append(boxes, b), append(rows, r)
+	}
+	if err == nil {
+		err = s.Import(t.Context(), rows, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return boxes
+}
+
+// SubmitTo submits a batch of Owner in parts, as fleet does. The orders have the ID of the batch and take 1 KiB.
+func SubmitTo(t testing.TB, s store.Store, id string, pacing wire.Pacing, boxes []*Box) {
+	t.Helper()
+	for part := range slices.Chunk(boxes, wire.MaxBatchPart) {
+		sub := &wire.BatchSubmission{ID: id, Pacing: pacing, Size: len(boxes)}
+		for _, b := range part {
+			o := orderFor(b, id)
+			o.Sealed = make([]byte, 1<<10)
+			sub.Orders = append(sub.Orders, o)
+		}
+		results, err := s.SubmitBatch(t.Context(), sub, Owner, Base)
+		if err != nil || results[0].Err != nil {
+			t.Fatal(results, err)
+		}
+	}
+}
+
+// Request returns the identity with which the machine claims and reports orders at the time Base.
+func (b *Box) Request() store.MachineRequest { return b.request(Base) }
+
+// BenchmarkBatch measures a batch for 5,000 machines.
+func BenchmarkBatch(b *testing.B, s Importer) {
+	ctx, boxes := b.Context(), ManyBoxes(b, s, 5000)
+	var id string
+	b.Run("Submit", func(b *testing.B) {
+		for b.Loop() {
+			id = wire.NewOrderID()
+			SubmitTo(b, s, id, wire.Pacing{Canary: 1}, boxes)
+		}
+	})
+	repeat := func(name string, f func() error) {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if err := f(); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+	repeat("Read", func() error { return errorOf(s.Batch(ctx, Owner.Person, id, Owner, Base)) })
+	repeat("ListPage", func() error {
+		_, _, err := s.Orders(ctx, store.OrderFilter{Batch: id, Limit: 500, Now: Base}, Owner)
+		return err
+	})
+	repeat("Overdue", func() error {
+		return s.OverdueOrders(ctx, Owner, Base.Add(time.Hour), func(*order.Order, *machine.Row) {})
+	})
+	b.Run("Cancel", func(b *testing.B) {
+		for b.Loop() {
+			b.StopTimer()
+			id = wire.NewOrderID()
+			SubmitTo(b, s, id, wire.Pacing{}, boxes)
+			b.StartTimer()
+			if _, err := s.CancelBatch(ctx, Owner.Person, id, Owner, Base); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}
