@@ -66,9 +66,9 @@ func (w *world) sessionOfOrder(order string) wire.Session {
 // wantCutOff waits for an order, which must fail because it was cut off with this cause.
 func (w *world) wantCutOff(order, cause string) {
 	w.t.Helper()
-	r := w.run("fleet", "order", "wait", order, "--timeout", "2m")
-	if r.exit < 128 || r.exit == 255 {
-		w.t.Errorf("want order %s to fail as after a signal, got %s", order, r)
+	r := w.run("fleet", "order", "wait", order, "--timeout", "2m", "--json")
+	if r.exit == 0 || !strings.Contains(r.out, `"code": "`+cause+`"`) {
+		w.t.Errorf("want order %s to fail with the code %s, got %s", order, cause, r)
 	}
 	w.waitForSession("the cause "+cause, func(s wire.Session) bool { return s.Order == order && s.CutOff == cause })
 }
@@ -153,6 +153,12 @@ func TestJobEndsWithoutCgroup(t *testing.T) { // R34
 	w.must("fleet", "kill", "box", w.sessionOfOrder("root").ID, "-s", "KILL")
 	w.must("fleet", "order", "submit", "box", "--id", "alone", "--alone", "--", "sh", "-c", "! pgrep -xf 'sleep 1003'")
 	w.waitForSession("survivors", func(s wire.Session) bool { return s.Order == "root" && s.Survivors })
+	w.poll("the order to say so", func() error {
+		if r := w.run("fleet", "order", "show", "root", "--json"); !strings.Contains(r.out, `"code": "`+wire.OrderSurvivors+`"`) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 	w.sh(h, "root", "kill $(pgrep -xf 'sleep 1003')")
 	w.wantCutOff("root", wire.OrderKilled)
 	w.must("fleet", "order", "wait", "alone")
