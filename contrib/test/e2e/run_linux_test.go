@@ -1,0 +1,111 @@
+package e2e
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/wire"
+)
+
+// hungryScript has a command that reads standard input, which must not swallow the rest of the script.
+const hungryScript = "#!/bin/sh -eu\ncat >/dev/null\necho \"ran with $1\"\nexit 9\n"
+
+func (w *world) saveScript(name, content string) string {
+	w.t.Helper()
+	file := filepath.Join(w.dir, name)
+	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+	return file
+}
+
+func TestRunChangesMachinesInSteps(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	hosts := map[string]*lab.Host{}
+	for _, name := range []string{"one", "two"} {
+		hosts[name] = w.host(lab.HostSpec{Name: name})
+		w.install(hosts[name], "dana", name)
+		w.must("fleet", "wait", name, "--for", "ready", "--timeout", "1m")
+	}
+
+	t.Run("one machine", func(t *testing.T) {
+		w := w.as(t)
+		r := w.run("fleet", "run", "one", "--", "sh", "-c", "echo out; echo err >&2; exit 5")
+		if r.exit != 5 || r.out != "out\n" || !strings.HasPrefix(r.err, "err\n") {
+			t.Errorf("want the output and the exit code of the command, got %s", r)
+		}
+	})
+	t.Run("script", func(t *testing.T) {
+		w := w.as(t)
+		r := w.run("fleet", "run", "--all", "--id", "hungry", "--script", w.saveScript("hungry.sh", hungryScript), "--", "a b")
+		if r.exit != 3 || !strings.Contains(r.out, "one: ran with a b\n") || !strings.Contains(r.err, "failed: one, two\n") {
+			t.Errorf("want two failures, got %s", r)
+		}
+		if out := w.must("fleet", "order", "output", "hungry"); !strings.Contains(out, "two: ran with a b\n") {
+			t.Errorf("want the output of the batch, got %q", out)
+		}
+		if out := w.must("fleet", "order", "output", "two/hungry"); out != "ran with a b\n" {
+			t.Errorf("want the output of one machine, got %q", out)
+		}
+	})
+	t.Run("canary and retry", func(t *testing.T) {
+		w := w.as(t)
+		w.fails(3, "0 ok, 1 failed, 1 not begun", "run", "--all", "--id", "step", "--canary", "1", "--", "cat", "ready")
+		for _, h := range hosts {
+			w.sh(h, "dana", "echo yes >ready")
+		}
+		var doc wire.Results
+		out := w.must("fleet", "order", "retry", "step", "--wait", "--json")
+		if err := json.Unmarshal([]byte(out), &doc); err != nil || doc.OK != 2 || doc.Results[1].Stdout != "yes\n" {
+			t.Errorf("want two successes with their output, got %s, %v", out, err)
+		}
+	})
+	t.Run("cancel", func(t *testing.T) {
+		w := w.as(t)
+		w.must("fleet", "run", "--all", "--id", "hang", "--parallel", "1", "--detach", "--", "sleep", "600")
+		w.poll("a running order", func() error {
+			if out := w.must("fleet", "order", "show", "hang"); !strings.Contains(out, "1 running") {
+				return errors.New(out)
+			}
+			return nil
+		})
+		w.fails(9, "fleet order cancel --running hang", "order", "cancel", "hang")
+		if out := w.must("fleet", "order", "cancel", "--running", "hang"); !strings.Contains(out, "done (stopped)") {
+			t.Errorf("want a stopped order, got %q", out)
+		}
+	})
+}
+
+func TestRunWorksWithReleasedPrograms(t *testing.T) {
+	t.Parallel()
+	lab.Need(t)
+	before := newWorldOf(t, released.Second.Need(t).Bin)
+	h := before.host(lab.HostSpec{})
+	before.install(h, "dana", "box")
+	now := *before
+	now.bin = bin
+	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_UPDATES=never")
+
+	now.fails(9, "too old for fleet run", "run", "box", "--", "true")
+	now.fails(9, "too old for --canary", "order", "submit", "--all", "--max-failed", "1", "--", "true")
+	now.fails(3, "exit status 1", "order", "submit", "--all", "--id", "plain", "--wait", "--", "false")
+	if out := now.must("fleet", "order", "ls", "--failed", "--batch", "plain"); !strings.Contains(out, " false\n") {
+		t.Errorf("want the failed order with its command, got %q", out)
+	}
+
+	before.stopPlane()
+	now.startPlane()
+	t.Cleanup(now.stopPlane)
+	now.present("box")
+	if r := now.run("fleet", "run", "box", "--script", now.saveScript("hungry.sh", hungryScript), "--", "a b"); r.exit != 9 || r.out != "ran with a b\n" {
+		t.Errorf("want the whole script on the released agent, got %s", r)
+	}
+	now.fails(9, "--repair needs a newer agent on box", "run", "box", "--repair", "--", "true")
+}
