@@ -67,6 +67,19 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			t.Errorf("want two successes with their output, got %s, %v", out, err)
 		}
 	})
+	t.Run("blocked machine", func(t *testing.T) {
+		w := w.as(t)
+		w.must("fleet", "drain", "one")
+		w.poll("a blocked machine", func() error {
+			if state := w.show("one").Readiness.State; state != wire.Blocked {
+				return errors.New(state)
+			}
+			return nil
+		})
+		w.fails(8, "still waiting: one (draining", "run", "--all", "--", "touch", "first")
+		w.must("fleet", "undrain", "one")
+		w.must("fleet", "run", "one", "--", "rm", "first") // the plane may still show the drain
+	})
 	t.Run("cancel", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "run", "--all", "--id", "hang", "--parallel", "1", "--detach", "--", "sleep", "600")

@@ -117,6 +117,19 @@ func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (star
 	return session != "", err
 }
 
+// Unblocked implements Waker.
+func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return false
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	status, err := agent.Status(ctx)
+	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.HoldsOrders(b.Code) })
+}
+
 // ErrNoSession means that the machine has no session for an order.
 var ErrNoSession = errors.New("the machine has no output for the order")
 

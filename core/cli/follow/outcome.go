@@ -65,6 +65,16 @@ func Stalled(o wire.OrderRecord) bool {
 	})
 }
 
+// machineHolds reports whether an order is stalled only by what the plane last heard of its machine: that it is away,
+// or has a blocker.
+func machineHolds(o wire.OrderRecord) bool {
+	other := func(reason string) bool {
+		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
+		return !away && !wire.HoldsOrders(reason) && !passes(reason)
+	}
+	return o.State == wire.OrderWaiting && Stalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
+}
+
 // passes reports whether a reason for waiting ends by itself, as other work proceeds.
 func passes(reason string) bool {
 	switch reason {

@@ -26,6 +26,8 @@ type Member struct {
 type Waker interface {
 	Reaches(m fanout.Machine) bool
 	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
+	// Unblocked reports whether the agent answers, and has no blocker that holds orders.
+	Unblocked(ctx context.Context, one *fanout.One) bool
 }
 
 // Watch follows the orders of a batch, and reports each result as it arrives.
@@ -54,6 +56,8 @@ const (
 	// giveUpAfter is how long a watch that waits only for output goes on while no machine answers. Without it, a large
 	// batch whose links lead nowhere would take minutes to end.
 	giveUpAfter = 2 * connectWithin
+	// catchUpWithin is how long a watch waits for the plane to learn that a machine is back or has lost its blocker.
+	catchUpWithin = 15 * time.Second
 )
 
 // watched is the state of one member.
@@ -68,14 +72,17 @@ type watched struct {
 	deaf     bool      // telling it again is useless
 	wakeFrom time.Time // it is told again only on the basis of a later poll
 	pauses   backoff.Pauses
+	// outdatedUntil is set if the agent contradicts the plane, which shows the machine as absent or blocked.
+	outdatedUntil time.Time
 }
 
 // task is the result of some work on a machine.
 type task struct {
-	member  *watched
-	pickUp  bool // otherwise the task has printed the output
-	started bool
-	err     error
+	member    *watched
+	pickUp    bool // otherwise the task has printed the output
+	started   bool
+	unblocked bool
+	err       error
 }
 
 // watching is the state of one call of Watch.Run.
@@ -90,6 +97,7 @@ type watching struct {
 	pickUps, outputs int       // the tasks that run
 	failedTasks      int       // how many tasks in a row have failed
 	pickedUp         time.Time // when the last pickup ended
+	declined         time.Time // when a pickup last started nothing
 	progressed       time.Time // when a machine last answered, or an order was last seen to proceed
 }
 
@@ -187,11 +195,14 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		}
 		if m.Err == nil {
 			m.Order = s.follower.Order(m.ID)
+			if slices.Contains(m.Order.WaitsFor, wire.OrderWaitsPlace) {
+				m.pauses.Reset() // another machine was quicker, which says nothing about this one
+			}
 			s.startTask(ctx, m)
 		}
 		switch {
 		case m.Err == nil && !wire.OrderEnded(m.Order.State):
-			proceeds = proceeds || s.Patient || !Stalled(m.Order)
+			proceeds = proceeds || s.Patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			s.report.explainDelay(m.Member)
 			if m.Order.State == wire.OrderWaiting {
 				waiting++
@@ -222,10 +233,11 @@ func (s *watching) startTask(ctx context.Context, m *watched) {
 		m.busy = true
 		m.woken = true
 		one := fanout.Alone(s.report.notes(), m.Machine)
-		order := m.Order.ID
+		order := m.Order
 		s.tasks.Go(func() {
-			started, err := s.Waker.PickUp(ctx, one, order)
-			s.finished <- task{member: m, pickUp: true, started: started, err: err}
+			started, err := s.Waker.PickUp(ctx, one, order.ID)
+			unblocked := err == nil && !started && machineHolds(order) && s.Waker.Unblocked(ctx, one)
+			s.finished <- task{member: m, pickUp: true, started: started, unblocked: unblocked, err: err}
 		})
 	}
 }
@@ -257,12 +269,17 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 // wantsPickUp reports whether the order could start if its agent asked now.
 func (s *watching) wantsPickUp(m *watched) bool {
 	o := m.Order
-	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf || s.follower.complete.Before(m.wakeFrom) {
+	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf {
+		return false
+	}
+	// When one place is free, the plane shows every order as free to start. A pickup that starts nothing says that the
+	// place is taken.
+	if known := s.follower.complete; known.Before(m.wakeFrom) || known.Before(s.declined) {
 		return false
 	}
 	free := !slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
 	// The plane may not have heard yet that a machine is back or has lost its blocker. Few machines are worth one try.
-	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && Stalled(o) && !slices.Contains(o.WaitsFor, wire.OrderNotBefore)
+	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && machineHolds(o)
 	return (free || worthTrying) && s.Waker.Reaches(m.Machine)
 }
 
@@ -282,6 +299,12 @@ func (s *watching) finish(t task) {
 		m.started = t.started
 		m.deaf = t.err != nil
 		m.wakeFrom = now.Add(m.pauses.Next())
+		if t.err == nil && !t.started {
+			s.declined = now
+		}
+		if t.unblocked {
+			m.outdatedUntil = now.Add(catchUpWithin)
+		}
 		return
 	}
 	s.outputs--

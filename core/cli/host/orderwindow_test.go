@@ -1,0 +1,74 @@
+package host
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/wire"
+)
+
+var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
+
+func window(notBefore, expires string) *windowOptions {
+	return &windowOptions{notBefore: notBefore, notBeforeSet: notBefore != "", expires: expires, expiresSet: expires != ""}
+}
+
+func TestNotBeforeHasThreeForms(t *testing.T) {
+	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z"} {
+		var w operator.Work
+		err := window(text, "").apply(&w, noon)
+		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+usualExpiry {
+			t.Errorf("%q: %+v, %v", text, w, err)
+		}
+	}
+}
+
+func TestImpossibleWindowIsRefused(t *testing.T) {
+	for want, o := range map[string]*windowOptions{
+		"before it may start": window("2h", "1h"),
+		"is at most":          window("31d", ""),
+		"more than 0":         window("", "2027-01-30"),
+		"neither a duration":  window("tonight", ""),
+	} {
+		f := fault.Of(o.apply(new(operator.Work), noon))
+		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
+			t.Errorf("%+v: %v", o, f)
+		}
+	}
+}
+
+func TestRetryStaysInWindow(t *testing.T) {
+	var first operator.Work
+	if err := window("1h", "3h").apply(&first, noon); err != nil {
+		t.Fatal(err)
+	}
+	inside := first
+	if err := window("", "").apply(&inside, noon.Add(2*time.Hour)); err != nil || !inside.Until.Equal(noon.Add(3*time.Hour)) {
+		t.Errorf("inside the window: %+v, %v", inside, err)
+	}
+	late := first
+	if err := window("", "").apply(&late, noon.Add(4*time.Hour)); err == nil {
+		t.Errorf("a retry after the window is accepted: %+v", late)
+	}
+	if err := window("", "1d").apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Life != 24*time.Hour {
+		t.Errorf("with a new --expires: %+v, %v", late, err)
+	}
+}
+
+func FuzzWindow(f *testing.F) {
+	f.Add("8h", "10h")
+	f.Add("2027-02-01", "65535d")
+	f.Add("0001-01-01T00:00:00Z", "2027-02-01 03:00")
+	f.Fuzz(func(t *testing.T, notBefore, expires string) {
+		var w operator.Work
+		if window(notBefore, expires).apply(&w, noon) != nil {
+			return
+		}
+		if w.Life <= 0 || w.Life > wire.MaxOrderLife || !w.NotBefore.Before(noon.Add(w.Life)) {
+			t.Errorf("%+v", w)
+		}
+	})
+}
