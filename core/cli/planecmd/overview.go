@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -145,7 +146,10 @@ func stuckCommand(doc wire.Overview) string {
 	return "fleet order ls --state waiting"
 }
 
-// concerns returns at most nine table rows. Each names a problem and a command for investigating it.
+// maxConcerns keeps the overview within ten lines.
+const maxConcerns = 8
+
+// concerns returns at most maxConcerns table rows. Each names a problem and a command for investigating it.
 func concerns(doc wire.Overview) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {
@@ -168,6 +172,7 @@ func concerns(doc wire.Overview) (rows [][]string) {
 	if len(doc.Clones) > 0 {
 		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
 	}
+	leastUrgent := len(rows)
 	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
 	machines(doc.StuckOrders, "with stuck orders", doc.Stuck, stuckCommand(doc))
 	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls --failed")
@@ -179,6 +184,9 @@ func concerns(doc wire.Overview) (rows [][]string) {
 	}
 	if g := doc.GateRefused; g != nil {
 		add(true, view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
+	}
+	if len(rows) > maxConcerns { // only if every row applies
+		rows = slices.Delete(rows, leastUrgent, leastUrgent+1)
 	}
 	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
 	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {

@@ -1,6 +1,7 @@
 package planecmd
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,9 +12,16 @@ import (
 func TestOverviewFitsInTenLines(t *testing.T) {
 	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: clitest.IDWeb}}
 	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
-		FailedOrders: 1, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
+		FailedOrders: 1, StuckOrders: 1, Stuck: some, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
 	// The overview prints one line before the rows and one after, so eight rows make ten lines.
 	if len(rows) != 8 {
+		t.Error(rows)
+	}
+}
+
+func TestOverviewNamesMachineWithStuckOrders(t *testing.T) {
+	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 1, Accepting: 1}, StuckOrders: 1, Stuck: []wire.MachinePlace{{Name: "kiosk", ID: clitest.IDWeb}}})
+	if len(rows) != 1 || !slices.Equal(rows[0], []string{"  1 with stuck orders: kiosk", "fleet order ls --machine kiosk"}) {
 		t.Error(rows)
 	}
 }
