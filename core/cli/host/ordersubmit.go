@@ -34,7 +34,9 @@ machine. Unlike with fleet run, an order has no time limit and does not wait for
 
 The machine starts CMD without a shell, in the environment of a session. With --script, it runs
 the file with its #! line, or else with sh. With -i, the order contains standard input. The
-script and the input can have 256 KiB together.
+script and the input can have 256 KiB together. To run a script with an argument:
+
+  fleet order submit laptop --script backup.sh -- /home
 
 --expires is the time by which the machine must have fetched the order. TIME is a duration from
 now, a local date and time, or RFC 3339. --timeout limits how long the command runs: it gets
