@@ -8,6 +8,7 @@
 //   - copies: copies of large and small files
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
+//   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
 // optional second argument selects one part.
@@ -55,7 +56,7 @@ func run(ctx context.Context, bin, part string) error {
 	for _, p := range []struct {
 		name string
 		do   func(context.Context, *bench) error
-	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}} {
+	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
 		if part != "" && part != p.name {
 			continue
 		}
@@ -79,7 +80,7 @@ func with(ctx context.Context, bin string, part func(context.Context, *bench) er
 		return err
 	}
 	defer os.RemoveAll(dir)
-	b := &bench{lab: l, dir: dir, bin: bin}
+	b := &bench{lab: l, dir: dir, bin: bin, pace: []string{"--test-floor", "500ms", "--check-interval", "2s"}}
 	defer b.stop()
 	return part(ctx, b)
 }
@@ -133,6 +134,7 @@ type bench struct {
 	lab      *lab.Lab
 	dir, bin string
 	planed   *exec.Cmd
+	pace     []string // the flags of planed that set the check interval
 }
 
 func (b *bench) line(name, program string, args ...string) line {
@@ -180,7 +182,7 @@ func (b *bench) plane(ctx context.Context) error {
 	if err := json.Unmarshal(out, &made); err != nil {
 		return err
 	}
-	b.planed = b.cmd("planed", "serve", "--data", b.dir+"/plane", "--listen", l.PlaneAddr()+":8443", "--test-floor", "500ms", "--check-interval", "2s")
+	b.planed = b.cmd("planed", append([]string{"serve", "--data", b.dir + "/plane", "--listen", l.PlaneAddr() + ":8443"}, b.pace...)...)
 	if err := b.planed.Start(); err != nil {
 		return err
 	}

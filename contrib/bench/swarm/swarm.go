@@ -32,6 +32,9 @@ type Machine struct {
 
 	client atomic.Pointer[agent.Client] // the client of the last check
 	work   work
+	orders orderState
+
+	switchOff atomic.Pointer[func()] // ends the current run of the agent, and waits for that
 }
 
 // Swarm is a group of running machines.
@@ -47,6 +50,7 @@ type Swarm struct {
 	sharing   chan struct{} // replaces "checks" while the machines share connections
 	separate  atomic.Bool
 	transport *http.Transport
+	ctx       context.Context // ends when the swarm stops
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 }
@@ -59,6 +63,8 @@ type Options struct {
 	Over time.Duration
 	// Checked, if not nil, is called after each check, by many goroutines at once.
 	Checked func(took time.Duration, err error)
+	// Orders is optional. Without it, a machine reports every order as done without decrypting it.
+	Orders *Orders
 }
 
 // maxChecks limits the concurrent checks of a swarm, because each needs a file descriptor.
@@ -85,7 +91,13 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 		if _, err := st.Install(&doc, false); err != nil {
 			return nil, err
 		}
-		s.Machines = append(s.Machines, &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)})
+		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)}
+		if o.Orders != nil {
+			if err := m.openJournal(); err != nil {
+				return nil, err
+			}
+		}
+		s.Machines = append(s.Machines, m)
 	}
 	s.Boot(o.Over)
 	return s, nil
@@ -94,7 +106,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 // Boot starts all machines of a stopped swarm, evenly spread over a period.
 func (s *Swarm) Boot(over time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s.stop = cancel
+	s.ctx, s.stop = ctx, cancel
 	began := time.Now()
 	s.wg.Go(func() {
 		for i, m := range s.Machines {
@@ -102,17 +114,39 @@ func (s *Swarm) Boot(over time.Duration) {
 			case <-ctx.Done():
 				return
 			case <-time.After(time.Until(began.Add(over / time.Duration(len(s.Machines)) * time.Duration(i)))):
-				s.wg.Go(func() { s.run(ctx, m) })
+				s.SwitchOn(m)
 			}
 		}
 	})
 }
 
+// SwitchOn starts a machine that does not run.
+func (s *Swarm) SwitchOn(m *Machine) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	ended := make(chan struct{})
+	m.switchOff.Store(new(func() {
+		cancel()
+		<-ended
+	}))
+	s.wg.Go(func() {
+		defer close(ended)
+		defer cancel()
+		s.run(ctx, m)
+	})
+}
+
+// SwitchOff stops a machine that has been started, without a last check.
+func (m *Machine) SwitchOff() { (*m.switchOff.Load())() }
+
 // run is one run of a machine's agent.
 func (s *Swarm) run(ctx context.Context, m *Machine) {
 	boot := rand.Text()
+	answers := []string{wire.RequestLogs}
+	if s.options.Orders != nil {
+		answers = append(answers, wire.FeatureBatches)
+	}
 	loop := &check.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
-		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: []string{wire.RequestLogs},
+		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 		return &counted{agent.Over(&network{s: s}, pl, gate), s, m}, nil
@@ -121,8 +155,15 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		return &counted{c, s, m}, err
 	}}}
 	loop.Accepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
+	var orders sync.WaitGroup
+	if s.options.Orders != nil {
+		runner := s.newRunner(ctx, m, loop)
+		loop.Accepted = func(a *wire.CheckAnswer) { runner.Checked(a.OrdersWaiting) }
+		orders.Go(func() { runner.Run(ctx) })
+	}
 	loop.Init()
 	loop.Run(ctx)
+	orders.Wait()
 	if c := m.client.Load(); c != nil {
 		c.Close()
 	}

@@ -19,6 +19,30 @@ import (
 func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 	t.Parallel()
 	w := newWorld(t)
+	replicas := w.startReplicas()
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	w.must("fleet", "rotate", "gate")
+	w.must("fleet", "rotate", "box", "--kind", "mtls", "--wait")
+	w.must("fleet", "order", "submit", "box", "--id", "job", "--sign-key", w.lab.KeyPath(), "--", "sh", "-c", "echo ran >>/tmp/ran")
+	if err := replicas[0].Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	replicas[0].Wait()
+	w.must("fleet", "order", "wait", "job")
+	w.must("fleet", "logs", "box", "--request", "--wait")
+	if ran := w.sh(h, "dana", "cat /tmp/ran"); strings.Count(ran, "ran") != 1 {
+		t.Errorf("the order wrote %q", ran)
+	}
+	if m := w.show("box"); m.Credential.Kind != wire.KindMTLS || m.CloneSuspected {
+		t.Errorf("got %+v", m)
+	}
+	w.must("fleet", "audit", "verify")
+}
+
+// startReplicas moves the plane to PostgreSQL, and replaces it with three replicas behind a load balancer.
+func (w *world) startReplicas() []*exec.Cmd {
+	t := w.t
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -58,21 +82,5 @@ func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 		}
 		return nil
 	})
-
-	h := w.host(lab.HostSpec{})
-	w.install(h, "dana", "box")
-	w.must("fleet", "rotate", "gate")
-	w.must("fleet", "rotate", "box", "--kind", "mtls", "--wait")
-	w.must("fleet", "order", "submit", "box", "--id", "job", "--sign-key", w.lab.KeyPath(), "--", "sh", "-c", "echo ran >>/tmp/ran")
-	ok(replicas[0].Process.Kill())
-	replicas[0].Wait()
-	w.must("fleet", "order", "wait", "job")
-	w.must("fleet", "logs", "box", "--request", "--wait")
-	if ran := w.sh(h, "dana", "cat /tmp/ran"); strings.Count(ran, "ran") != 1 {
-		t.Errorf("the order wrote %q", ran)
-	}
-	if m := w.show("box"); m.Credential.Kind != wire.KindMTLS || m.CloneSuspected {
-		t.Errorf("got %+v", m)
-	}
-	w.must("fleet", "audit", "verify")
+	return replicas
 }

@@ -53,3 +53,30 @@ func BenchmarkOrderStart(b *testing.B) {
 	b.ReportMetric(float64(afterCheck.Milliseconds()), "max-ms-after-check")
 	b.ReportMetric(afterSubmit.Seconds(), "max-s-after-submit")
 }
+
+// BenchmarkFurtherOrder measures the longest time until a further order starts on a machine without SSH. The orders
+// follow the end of the previous one after pauses of up to two minutes. One iteration takes three minutes.
+func BenchmarkFurtherOrder(b *testing.B) {
+	w := defaultWorld(b)
+	w.agentd = withoutBlockers(b, bin)
+	a := w.agentForOrders("box")
+	w.must("fleet", "host", "audience", "box", w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
+	w.must("fleet", "wait", "box", "--for", "ready")
+	w.must("fleet", "run", "box", "--sign-key", w.key, "--", "true")
+	var longest time.Duration
+	for b.Loop() {
+		for _, pauseMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 20500, 112000} {
+			time.Sleep(pauseMS * time.Millisecond)
+			mark := filepath.Join(b.TempDir(), "started")
+			submitted := time.Now()
+			w.must("fleet", "run", "box", "--sign-key", w.key, "--", "touch", mark)
+			st, err := os.Stat(mark)
+			if err != nil {
+				b.Fatal(err)
+			}
+			longest = max(longest, st.ModTime().Sub(submitted))
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(longest.Seconds(), "max-s-after-submit")
+}

@@ -1,0 +1,127 @@
+package swarm
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/order"
+	agent "fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/artifact"
+	address "fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// Orders makes the machines of a swarm decrypt and verify their orders with the agent's own runner.
+type Orders struct {
+	Signers artifact.Signers
+	// Run stands for the command of an order, and returns its exit code. Many goroutines call it at once.
+	Run func(ctx context.Context, m *Machine, o *wire.Order) (exit int)
+}
+
+// orderState is what a machine keeps about its orders while its agent restarts.
+type orderState struct {
+	journal *order.Journal
+	address address.Address
+
+	mu       sync.Mutex
+	outcomes map[string]order.Outcome // by session
+}
+
+// Address returns the address at which the machine accepts orders. It is empty without Options.Orders.
+func (m *Machine) Address() address.Address { return m.orders.address }
+
+func (m *Machine) openJournal() (err error) {
+	if m.orders.journal, _, err = order.Open(new(journalFile)); err != nil {
+		return err
+	}
+	m.orders.address = address.Address{Audience: secret.New("").Digest().Hex(), Recipient: m.orders.journal.Recipient()}
+	m.orders.outcomes = map[string]order.Outcome{}
+	return nil
+}
+
+// newRunner returns the runner for one run of a machine's agent.
+func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *order.Runner {
+	r := &order.Runner{
+		Journal: m.orders.journal,
+		Gate: &order.Gate{
+			Machine:   func() string { return m.ID },
+			Address:   m.orders.address,
+			Key:       m.orders.journal,
+			Signature: order.SignedBy(func() (artifact.Signers, error) { return s.options.Orders.Signers, nil }),
+		},
+		Dial: func() (order.Plane, error) {
+			plane, cred, err := loop.Connect()
+			if err != nil {
+				return nil, err
+			}
+			return agent.Orders{Client: plane.(*counted).Client, Credential: cred}, nil
+		},
+		Holds: func() string { return "" },
+		Now:   time.Now,
+		Log:   hclog.NewNullLogger(),
+	}
+	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.SessionEnded}
+	return r
+}
+
+// sessions runs Orders.Run in place of commands. It implements order.Sessions.
+type sessions struct {
+	ctx     context.Context // ends when the machine is switched off
+	swarm   *Swarm
+	machine *Machine
+	ended   func()
+}
+
+func (s *sessions) Start(_ context.Context, o *wire.Order, session string, begin func() error) error {
+	if err := begin(); err != nil {
+		return err
+	}
+	s.set(session, order.Outcome{State: wire.SessionRunning})
+	s.swarm.wg.Go(func() {
+		exit := s.swarm.options.Orders.Run(s.ctx, s.machine, o)
+		s.set(session, order.Outcome{State: wire.SessionExited, Exit: exit})
+		s.ended()
+	})
+	return nil
+}
+
+func (s *sessions) set(session string, o order.Outcome) {
+	state := &s.machine.orders
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	state.outcomes[session] = o
+}
+
+func (s *sessions) Look(session string) order.Outcome {
+	state := &s.machine.orders
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	return state.outcomes[session]
+}
+
+func (s *sessions) Terminate(context.Context, string) error { return errors.ErrUnsupported }
+func (s *sessions) Idle() bool                              { return true }
+
+// journalFile is a file in memory. The journal serializes its calls.
+type journalFile struct{ content []byte }
+
+func (f *journalFile) Read() ([]byte, error) {
+	if f.content == nil {
+		return nil, fs.ErrNotExist
+	}
+	return f.content, nil
+}
+
+func (f *journalFile) Create(content []byte) error { return f.Replace(content) }
+
+func (f *journalFile) Replace(content []byte) error {
+	f.content = content
+	return nil
+}
