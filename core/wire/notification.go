@@ -25,4 +25,7 @@ type Notification struct {
 	Summary string       `json:"summary"`
 	Machine Machine      `json:"machine"`
 	Order   *OrderRecord `json:"order"` // null unless Event is NotifyOrderFailed
+	// Batch is set if the event stands for all failures of a batch of several machines. Machine and Order then
+	// describe the first failure.
+	Batch *Batch `json:"batch,omitempty"`
 }

@@ -39,6 +39,7 @@ type Store interface {
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	Epoch() machine.Epoch
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
+	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
@@ -66,9 +67,10 @@ type Notifier struct {
 	Config
 	failure atomic.Pointer[string]
 	state   state
-	term    int64                    // the leadership term (see Duty.Hold) in which the state was loaded
-	changed bool                     // the state has unsaved changes
-	waiting map[condition]*scheduled // conditions whose start or end has not been reported yet
+	term    int64                      // the leadership term (see Duty.Hold) in which the state was loaded
+	changed bool                       // the state has unsaved changes
+	waiting map[condition]*scheduled   // conditions whose start or end has not been reported yet
+	batches map[batchName]*failedBatch // the batches that were read in this round
 }
 
 // scheduled is an event that waits to be sent.
@@ -85,6 +87,9 @@ const (
 	// events have separate budgets. A notification in progress is allowed to finish.
 	roundLimit = 10 * time.Second
 )
+
+// asOwner lets the notifier see all orders.
+var asOwner = machine.By{Owner: true}
 
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {

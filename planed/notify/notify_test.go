@@ -28,6 +28,7 @@ type plane struct {
 	mu      sync.Mutex
 	trouble map[string]trouble
 	orders  []*order.Order // each has one audit entry
+	batch   wire.Batch     // the batch of those orders that have one
 	refuse  string         // sending fails for this machine
 	sent    []string
 }
@@ -112,7 +113,7 @@ func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }
 func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.By) ([]*order.Order, uint64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(p.orders), func(o *order.Order) bool { return o.ID != f.ID || f.Failed && !o.Failed(f.Now) }), 0, nil
+	return slices.DeleteFunc(slices.Clone(p.orders), func(o *order.Order) bool { return !selects(f.ID, f.Batch, o) || f.Failed && !o.Failed(f.Now) }), 0, nil
 }
 
 func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ error) {

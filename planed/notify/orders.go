@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -49,6 +48,7 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 		return err
 	}
 	now := time.Now()
+	n.batches = map[batchName]*failedBatch{}
 	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= roundLimit; {
 		done, err := n.reportOrder(ctx, &n.state.Orders[i], now)
 		switch {
@@ -63,14 +63,24 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 	return nil
 }
 
-// reportOrder sends a notification if the order has failed.
+// reportOrder sends a notification if the order has failed, and no other order stands for its batch.
 func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
 	if now.Before(e.due) {
 		return false, nil
 	}
-	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, Limit: 1, Now: now}, machine.By{Owner: true})
+	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, Limit: 1, Now: now}, asOwner)
 	if err != nil || len(found) == 0 {
 		return true, err
+	}
+	batch, err := n.failedBatchOf(ctx, found[0], now)
+	switch {
+	case err != nil:
+		return false, err
+	case batch == nil:
+	case batch.first == nil || batch.first.Number != found[0].Number:
+		return true, nil
+	case n.gathers(batch, now):
+		return false, nil
 	}
 	e.noticed = found[0].EndedAt
 	doc, err := n.about(ctx, e.Machine, &e.scheduled)
@@ -81,8 +91,16 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	why := cmp.Or(o.Code, o.State)
 	if o.Exit != nil {
 		why = fmt.Sprint("exit code ", *o.Exit)
+		if o.Code != "" {
+			why += ", " + o.Code
+		}
 	}
 	doc.Event, doc.Order = wire.NotifyOrderFailed, &o
-	doc.Summary = fmt.Sprintf("order %s failed on %s: %s", o.ID, cmp.Or(o.MachineName, o.Machine), why)
+	failure := cmp.Or(o.MachineName, o.Machine) + ": " + why
+	doc.Summary = fmt.Sprintf("order %s failed on %s", o.ID, failure)
+	if batch != nil {
+		doc.Batch = &batch.Batch
+		doc.Summary = batch.summary(failure)
+	}
 	return n.attempt(ctx, doc, &e.scheduled), nil
 }
