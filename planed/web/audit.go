@@ -44,7 +44,8 @@ func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 		}
 		shown := shownEntry{AuditEntry: e}
 		if id, ok := strings.CutPrefix(e.Subject, "machine:"); ok {
-			shown.Machine, shown.Name = id, p.machineName(r.Context(), id)
+			shown.Machine = id
+			_, shown.Name = p.machineOf(r.Context(), id)
 		}
 		out.Entries = append(out.Entries, shown)
 	}

@@ -99,6 +99,10 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 		b.reach(path, text, click(`nav a[href="/`+path+`"]`))
 	}
 
+	s.rollout("web-1", "web-2", "kiosk-1", "kiosk-3")
+	b.reach("batches", "2 succeeded", click(`nav a[href="/batches"]`))
+	b.reach("batch", "batch_parallel", click(`a[href$="release-42"]`))
+
 	b.reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
 	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
 	b.reach("denied", "The machine was refused", click("[value=deny]"))

@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -45,19 +49,34 @@ func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v visitor) 
 	f.Now = p.Now()
 	all, next, err := p.Store.Orders(ctx, f, v.by())
 	for _, o := range all {
-		shown = append(shown, shownOrder{o.View(nil, p.machineName(ctx, o.Machine), f.Now, p.Store.Epoch().Opened), o.Failed(f.Now)})
+		m, name := p.machineOf(ctx, o.Machine)
+		shown = append(shown, shownOrder{o.View(m, name, f.Now, p.Store.Epoch().Opened), o.Failed(f.Now)})
 	}
 	return shown, next, err
 }
 
-// machineName returns a machine's name, even if the machine was deleted. It falls back to the ID.
-func (p *Pages) machineName(ctx context.Context, id string) string {
-	m, err := p.Store.Machine(ctx, id)
+// machineOf returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
+// to the ID.
+func (p *Pages) machineOf(ctx context.Context, id string) (*wire.Machine, string) {
+	row, err := p.Store.Machine(ctx, id)
 	if gone, ok := errors.AsType[*store.GoneError](err); ok {
-		return cmp.Or(gone.Deleted.Name, id)
+		return nil, cmp.Or(gone.Deleted.Name, id)
 	}
 	if err != nil {
-		return id
+		return nil, id
 	}
-	return cmp.Or(m.Name, id)
+	return new(row.View(p.Policy, p.Store.Epoch(), p.Now())), cmp.Or(row.Name, id)
+}
+
+// stuckMachines returns the first few machines whose orders do not proceed.
+func (p *Pages) stuckMachines(ctx context.Context, v visitor) ([]wire.MachinePlace, error) {
+	now := p.Now()
+	stuck := map[wire.MachinePlace]bool{}
+	err := p.Store.OverdueOrders(ctx, v.by(), now, func(o *order.Order, row *machine.Row) {
+		if m := row.View(p.Policy, p.Store.Epoch(), now); o.Stuck(&m, now) {
+			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
+		}
+	})
+	places := slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare)
+	return places[:min(len(places), cardRows)], err
 }

@@ -14,11 +14,7 @@ import (
 
 func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 	s := newSite(t)
-	inv, sess := secret.New("fi_"), secret.New("fs_")
-	must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: "eve", Role: wire.RoleMember, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
-	_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:eve", Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)})
-	must(t, err)
-	s.by["eve"] = machine.By{Actor: "person:eve", Person: "eve", Session: sess.Digest()}
+	s.addMember("eve")
 	ids := map[string]string{}
 	for _, name := range []string{"laptop", "server"} {
 		m, err := s.store.Admit(t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: name}, s.clock.Now())
@@ -58,4 +54,14 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 	if a := dana.do("GET", "/orders?machine=<b>", nil); a.StatusCode != http.StatusBadRequest || strings.Contains(a.body, "<b>") {
 		t.Error(a.StatusCode, a.body)
 	}
+}
+
+// addMember adds a person who is no owner, and logs them in.
+func (s *site) addMember(name string) {
+	t := s.t
+	inv, sess := secret.New("fi_"), secret.New("fs_")
+	must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: name, Role: wire.RoleMember, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
+	_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + name, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)})
+	must(t, err)
+	s.by[name] = machine.By{Actor: "person:" + name, Person: name, Session: sess.Digest()}
 }

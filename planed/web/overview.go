@@ -25,6 +25,7 @@ type overviewPage struct {
 	Attention  []card
 	Stragglers map[string][]wire.Machine // by the kind of material
 	Failed     []shownOrder
+	Stuck      []wire.MachinePlace
 	By         string   // the label key to group by
 	Keys       []string // the labels in use
 	Groups     []card
@@ -67,6 +68,9 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 		return nil, err
 	}
 	if out.Failed, _, err = p.findOrders(ctx, store.OrderFilter{Failed: true, EndedSince: p.Now().Add(-24 * time.Hour), Limit: cardRows}, v); err != nil {
+		return nil, err
+	}
+	if out.Stuck, err = p.stuckMachines(ctx, v); err != nil {
 		return nil, err
 	}
 	out.Groups, err = p.groups(ctx, census, out.By)

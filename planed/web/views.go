@@ -6,6 +6,7 @@ import (
 	"html/template"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -20,6 +21,7 @@ const (
 // functions are the helpers that templates can call.
 var functions = template.FuncMap{
 	"line":       printable.Line,
+	"join":       strings.Join,
 	"size":       printable.Size,
 	"forMachine": fault.ForMachine,
 	"state":      stateOf,

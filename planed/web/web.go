@@ -64,6 +64,9 @@ type Store interface {
 	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
 	Decide(ctx context.Context, d store.Decision) (store.Decided, error)
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
+	OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error
+	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
+	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	Epoch() machine.Epoch
 	RotationState(ctx context.Context, kind string) (rotation.State, error)
@@ -139,18 +142,20 @@ func New(c Config) *Pages {
 // limit.
 func (p *Pages) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET " + wire.PathApprovePage: p.bound(p.signedIn(http.StatusOK, p.start)),
-		"POST " + pathLook:            p.bound(p.form(p.look)),
-		"POST " + pathDecide:          p.bound(p.form(p.decide)),
-		"GET " + wire.PathSignInPage:  p.bound(p.offer),
-		"POST " + wire.PathSignInPage: p.bound(p.signIn),
-		"POST " + pathSignOut:         p.bound(p.form(p.signOut)),
-		"GET /{$}":                    p.bound(p.view("Overview", p.overview)),
-		"GET /machines":               p.bound(p.view("Machines", p.machines)),
-		"GET /machines/{id}":          p.bound(p.view("Machine", p.machine)),
-		"GET /orders":                 p.bound(p.view("Orders", p.orders)),
-		"GET /audit":                  p.bound(p.view("Audit", p.audit)),
-		"GET /persons":                p.bound(p.view("Persons", p.persons)),
+		"GET " + wire.PathApprovePage:   p.bound(p.signedIn(http.StatusOK, p.start)),
+		"POST " + pathLook:              p.bound(p.form(p.look)),
+		"POST " + pathDecide:            p.bound(p.form(p.decide)),
+		"GET " + wire.PathSignInPage:    p.bound(p.offer),
+		"POST " + wire.PathSignInPage:   p.bound(p.signIn),
+		"POST " + pathSignOut:           p.bound(p.form(p.signOut)),
+		"GET /{$}":                      p.bound(p.view("Overview", p.overview)),
+		"GET /machines":                 p.bound(p.view("Machines", p.machines)),
+		"GET /machines/{id}":            p.bound(p.view("Machine", p.machine)),
+		"GET /orders":                   p.bound(p.view("Orders", p.orders)),
+		"GET /batches":                  p.bound(p.view("Batches", p.batches)),
+		"GET /batches/{submitter}/{id}": p.bound(p.view("Batch", p.batch)),
+		"GET /audit":                    p.bound(p.view("Audit", p.audit)),
+		"GET /persons":                  p.bound(p.view("Persons", p.persons)),
 		"GET " + pathStyle: p.bound(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/css; charset=utf-8")
 			w.Write(p.style)

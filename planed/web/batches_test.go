@@ -1,0 +1,80 @@
+package web
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// rollout submits the batch release-42 to all machines. The first two succeed, the third fails, and the fourth runs.
+func (s *site) rollout(names ...string) {
+	s.t.Helper()
+	ctx, now := s.t.Context(), s.clock.Now()
+	places, err := s.store.FindMachines(ctx, store.Selection{}, wire.MachinePlace{}, 100)
+	must(s.t, err)
+	ids := map[string]string{}
+	batch := &wire.BatchSubmission{ID: "release-42", Size: len(places), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
+	for _, m := range places {
+		ids[m.Name] = m.ID
+		batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: m.ID, ID: batch.ID, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")})
+	}
+	_, err = s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
+	must(s.t, err)
+	for i, report := range []wire.OrderReport{
+		{State: wire.OrderDone, Exit: new(0)},
+		{State: wire.OrderDone, Exit: new(0)},
+		{State: wire.OrderDone, Exit: new(wire.ExitCutOff), Code: wire.OrderTimedOut},
+		{State: wire.OrderRunning},
+	} {
+		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.Of(names[i]).Digest()), At: now}
+		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		must(s.t, err)
+		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
+		must(s.t, err)
+	}
+}
+
+func TestPagesShowProgressOfBatch(t *testing.T) {
+	s := newSite(t)
+	s.smallFleet()
+	s.rollout("web-1", "web-2", "kiosk-1", "kiosk-3")
+	b := s.signedIn("dana")
+	const progress = "2 succeeded, 1 failed, 1 running, 3 waiting"
+	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release-42 active "+progress)
+	b.do("GET", "/batches/dana/release-42", nil).shows(t, http.StatusOK, progress, "2 canaries, 1 at a time, stops after 3 failures",
+		"kiosk-1 done exit code 143, timed_out", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
+	b.do("GET", "/batches/dana/other", nil).shows(t, http.StatusNotFound, "no such batch")
+	b.do("GET", "/batches/dana/%3Cb%3E", nil).shows(t, http.StatusBadRequest, "valid batch")
+}
+
+func TestMemberDoesNotSeeBatchOfOthers(t *testing.T) { // R39
+	s := newSite(t)
+	s.smallFleet()
+	s.rollout("web-1", "web-2", "kiosk-1", "kiosk-3")
+	s.addMember("eve")
+	b := s.signedIn("eve")
+	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "There are no batches.")
+	b.do("GET", "/batches/dana/release-42", nil).shows(t, http.StatusNotFound, "no such batch")
+}
+
+func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
+	s := newSite(t)
+	full := s.running("db-1", "prod", wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock})
+	now := s.clock.Now()
+	_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: full, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")},
+		s.by["dana"], now.Add(-wire.StuckAfter))
+	must(t, err)
+	s.signedIn("dana").do("GET", "/", nil).shows(t, http.StatusOK, "Stuck orders db-1")
+}
+
+func (s *site) signedIn(person string) *browser {
+	b := s.browser()
+	b.signIn(person)
+	return b
+}
