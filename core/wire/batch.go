@@ -40,6 +40,7 @@ type Pacing struct {
 	Parallel int `json:"parallel,omitempty"`
 	// MaxFailed is the number of failures that ends the batch. If Parallel is 0, the batch starts with MaxFailed
 	// places and gets one more for each success, so that a command that always fails runs only MaxFailed times.
+	// The canaries can always run at the same time.
 	MaxFailed int `json:"max_failed,omitempty"`
 }
 

@@ -292,7 +292,7 @@ func (b *Batch) Gate() string {
 		return wire.OrderWaitsCanary
 	case pacing.Parallel > 0 && occupied >= pacing.Parallel:
 		return wire.OrderWaitsPlace
-	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= pacing.MaxFailed+b.Succeeded:
+	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= max(pacing.Canary, pacing.MaxFailed+b.Succeeded):
 		return wire.OrderWaitsPlace
 	}
 	return ""

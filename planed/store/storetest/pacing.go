@@ -60,7 +60,7 @@ func (m *pacingModel) open() bool {
 	p := m.pacing
 	places := p.Parallel
 	if places == 0 {
-		places = p.MaxFailed + m.succeeded - failures
+		places = max(p.Canary, p.MaxFailed+m.succeeded) - failures
 	}
 	canaries := m.succeeded >= p.Canary || failures == 0 && m.succeeded+running < p.Canary
 	return m.closed == "" && running < places && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
