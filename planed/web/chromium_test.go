@@ -95,13 +95,15 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	b.reach("overview", "Needs attention", click("button.main"))
 	b.reach("blocked", "db-1", click(`a[href$="state=blocked"]`))
 	b.reach("machine", "The machine suggests: delete files", click("tbody a"))
-	for path, text := range map[string]string{"machines": "kiosk-3", "orders": "exit code 3", "audit": "person.web_login", "persons": "owner"} {
+	for path, text := range map[string]string{"machines": "kiosk-3", "audit": "person.web_login", "persons": "owner"} {
 		b.reach(path, text, click(`nav a[href="/`+path+`"]`))
 	}
 
 	s.rollout("web-1", "web-2", "kiosk-1", "kiosk-3")
 	b.reach("batches", "2 succeeded", click(`nav a[href="/batches"]`))
 	b.reach("batch", "batch_parallel", click(`a[href$="release-42"]`))
+	b.reach("batches", "2 succeeded", click(`nav a[href="/batches"]`))
+	b.reach("orders", "exit code 3", click(`main a[href="/orders"]`))
 
 	b.reach("code", "Code on the machine", click(`nav a[href="/approve"]`))
 	b.reach("review", "Nobody has verified it", enter("#code", s.waiting(box)), click("button.main"))
