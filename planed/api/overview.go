@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// overview handles GET /v1/overview. It reads only the rows of machines that have overdue orders.
+// overview handles GET /v1/overview. It reads only the rows of machines that have unfinished orders.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
 	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStuck, a.addStragglers} {
@@ -48,11 +48,12 @@ func (a *API) addOrders(c *call, doc *wire.Overview) error {
 }
 
 func (a *API) addStuck(c *call, doc *wire.Overview) error {
-	now := a.Now()
+	present := a.selection()
+	present.Presence = wire.Present
 	stuck := map[wire.MachinePlace]bool{}
-	err := a.Store.OverdueOrders(c.ctx(), c.by(), now, func(o *order.Order, r *machine.Row) {
+	err := a.Store.OverdueOrders(c.ctx(), present, c.by(), func(o *order.Order, r *machine.Row) {
 		m := a.view(r)
-		if o.Stuck(&m, now) {
+		if o.Stuck(&m, present.Now) {
 			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
 		}
 	})

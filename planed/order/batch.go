@@ -140,7 +140,7 @@ func (b *Batch) place(number uint64) int {
 }
 
 // Note must be called once after each change of an order's state or owner. It updates o.Terms.Open.
-func (b *Batch) Note(o *Order) []audit.Event {
+func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Terms.Open && o.Ended():
 		b.Open--
@@ -164,7 +164,7 @@ func (b *Batch) Note(o *Order) []audit.Event {
 	if excused || !b.paces() {
 		return nil
 	}
-	return b.count(o)
+	return b.count(o, now)
 }
 
 // Forget takes an order whose record was deleted out of the batch. "current" says that no retry has replaced it.
@@ -185,7 +185,7 @@ func (b *Batch) Release(number uint64) {
 }
 
 // count adds the result of an order, if it has one, and closes the batch if the pacing says so.
-func (b *Batch) count(o *Order) []audit.Event {
+func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Succeeded():
 		b.Succeeded++
@@ -199,8 +199,8 @@ func (b *Batch) count(o *Order) []audit.Event {
 	if b.Closed != "" || !b.tooMany(b.Failed) {
 		return nil
 	}
-	b.close(wire.BatchFailed, "plane", o.EndedAt)
-	return []audit.Event{b.event(o.EndedAt, "plane", "batch.fail")}
+	b.close(wire.BatchFailed, "plane", now)
+	return []audit.Event{b.event(now, "plane", "batch.fail")}
 }
 
 // tooMany reports whether this number of failures stops the batch.

@@ -98,9 +98,9 @@ type Orders interface {
 	// StopOrders keeps stops for the machines, and returns one result for each. It cancels a waiting order, and leaves
 	// an ended one as it is. A stop fails with ErrNotFound if the person is not allowed to see its order.
 	StopOrders(ctx context.Context, stops []wire.SealedStop, by machine.By, now time.Time) ([]OrderResult, error)
-	// OverdueOrders calls f for the orders that the person is allowed to see and for which order.Order.Overdue is true.
-	// It looks at the queues of at most MaxOverdue machines.
-	OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error
+	// OverdueOrders calls f for the orders of the selected machines that the person is allowed to see, if
+	// order.Order.Overdue is true at sel.Now. It looks at no more than MaxOverdue machines with unfinished orders.
+	OverdueOrders(ctx context.Context, sel Selection, by machine.By, f func(*order.Order, *machine.Row)) error
 	// MachinesByID returns the rows and tombstones with these IDs. It omits unknown IDs.
 	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	// CancelOrder cancels an order. It returns ErrNotFound if there is no such order, or if the

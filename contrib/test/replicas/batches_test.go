@@ -123,7 +123,7 @@ func (w *mixed) returnedOrderStaysGuarded() {
 		w.offers(w.current, one, "back")
 		w.tellsOld(one, "back", wire.OrderReport{State: wire.OrderWaiting, Claim: 1, Code: "disk_floor"})
 	}
-	w.offers(w.current, m[0], "") // this claim restores the guard
+	// The second machine's claim has restored the guard of the first order. Nothing has restored that of the second.
 	w.await("the released replica to give up the order whose guard it has removed", func() bool {
 		w.offers(w.old, m[1], "")
 		return get[wire.OrderRecord](w.world, w.old, w.owner.asks("GET "+wire.PathOrders+"/"+m[1].id+"/back", nil)).State == wire.OrderCancelled

@@ -215,7 +215,6 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 	if b == nil {
 		return err
 	}
-	t.book.latest = now
 	if err := t.book.review(b, now); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ type book struct {
 	changed  map[uint64]bool
 	leftover map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
 	failed   []*order.Batch  // the batches that have failed in this operation
-	latest   time.Time       // the latest end of an order that was noted
+	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 }
 
 // readBook returns the book for a snapshot.
@@ -115,13 +115,13 @@ func (b *book) note(o *order.Order) ([]audit.Event, error) {
 	if batch == nil {
 		return nil, err
 	}
+	b.now = order.Later(b.now, o.EndedAt)
 	open := batch.Closed == ""
-	events := batch.Note(o)
+	events := batch.Note(o, b.now)
 	if open && batch.Closed != "" {
 		b.failed = append(b.failed, batch)
 	}
 	b.changed[batch.Number] = true
-	b.latest = order.Later(b.latest, o.EndedAt)
 	return events, nil
 }
 
@@ -132,6 +132,7 @@ func (b *book) review(batch *order.Batch, now time.Time) error {
 		return nil
 	}
 	b.reviewed[batch.Number] = true
+	b.now = order.Later(b.now, now)
 	var numbers []uint64
 	for _, p := range batch.Flight {
 		numbers = append(numbers, p.Number)
@@ -294,7 +295,7 @@ func (s *Ledger) putBatches(t *tx) error {
 			continue
 		}
 		if b.Open == 0 && b.Result == nil {
-			now := order.Later(t.book.latest, b.SubmittedAt)
+			now := order.Later(t.book.now, b.SubmittedAt)
 			tally, err := t.book.tally(b, machine.By{Owner: true}, now)
 			if err != nil {
 				return err

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
@@ -216,72 +215,6 @@ func numbersUnder(t Reader, index Table, prefix []byte) (numbers []uint64, err e
 		return nil
 	})
 	return numbers, err
-}
-
-// OverdueOrders implements store.Orders.
-func (s *Ledger) OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error {
-	machines, err := view(ctx, s, queuedMachines)
-	if err != nil {
-		return err
-	}
-	for group := range slices.Chunk(machines, orderPage) {
-		var overdue []*order.Order
-		var rows map[string]*machine.Row
-		err := s.backend.View(ctx, func(t Reader) (err error) {
-			if overdue, err = s.overdueOn(t, group, by, now); err != nil {
-				return err
-			}
-			rows, err = t.Machines(machinesOf(overdue))
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		for _, o := range overdue {
-			if r := rows[o.Machine]; r != nil {
-				f(o, r)
-			}
-		}
-	}
-	return nil
-}
-
-// queuedMachines returns up to store.MaxOverdue machines that have unfinished orders.
-func queuedMachines(t Reader) (machines []string, err error) {
-	err = EachOpen(t, "", func(id string, _ order.Entry) error {
-		if len(machines) == store.MaxOverdue {
-			return errEnough
-		}
-		if len(machines) == 0 || machines[len(machines)-1] != id {
-			machines = append(machines, id)
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) {
-		err = nil
-	}
-	return machines, err
-}
-
-func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.Time) (overdue []*order.Order, err error) {
-	if by, err = joined(t, by); err != nil {
-		return nil, err
-	}
-	keys, err := prefetchQueues(t, machines)
-	if err != nil {
-		return nil, err
-	}
-	t.PrefetchKeys(Orders, keys)
-	for _, key := range keys {
-		o, err := orderAt(t, key)
-		if err != nil {
-			return nil, err
-		}
-		if o.Overdue(now) && o.Sees(by) {
-			overdue = append(overdue, o)
-		}
-	}
-	return overdue, s.readBook(t).describe(overdue, now)
 }
 
 // machinesOf returns the machines of these orders, each once.

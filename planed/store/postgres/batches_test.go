@@ -50,7 +50,7 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 		_, _, err = s.Orders(ctx, f, by)
 		few("listing", err)
 	}
-	few("finding overdue orders", s.OverdueOrders(ctx, by, storetest.Base.Add(time.Hour), func(*order.Order, *machine.Row) {}))
+	few("finding overdue orders", s.OverdueOrders(ctx, store.Selection{Now: storetest.Base.Add(time.Hour)}, by, func(*order.Order, *machine.Row) {}))
 	_, err = s.CancelBatch(ctx, by.Person, "up", by, storetest.Base)
 	few("cancelling", err)
 }

@@ -89,9 +89,15 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 		_, _, err := s.Orders(ctx, store.OrderFilter{Batch: id, Limit: 500, Now: Base}, Owner)
 		return err
 	})
+	later := store.Selection{Now: Base.Add(time.Hour)}
 	repeat("Overdue", func() error {
-		return s.OverdueOrders(ctx, Owner, Base.Add(time.Hour), func(*order.Order, *machine.Row) {})
+		return s.OverdueOrders(ctx, later, Owner, func(*order.Order, *machine.Row) {})
 	})
+	claim := func(box *Box) error { return errorOf(s.ClaimOrder(ctx, box.Request(), order.Claim{})) }
+	if err := claim(boxes[0]); err != nil { // the canary
+		b.Fatal(err)
+	}
+	repeat("EmptyClaim", func() error { return claim(boxes[1]) })
 	b.Run("Cancel", func(b *testing.B) {
 		for b.Loop() {
 			b.StopTimer()

@@ -1,0 +1,101 @@
+package order
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// ruledQueue is like queue, and also knows the words for the terms and the batch of an order.
+func ruledQueue(list string) []Entry {
+	all := queue(strings.Split(list, ",")...)
+	for i := range all {
+		e := &all[i]
+		words := strings.Fields(e.ID)
+		e.WorkspaceDigest = Digest{} // queue takes each unknown word for a workspace
+		e.Terms.InTurn = slices.Contains(words, "turn")
+		e.Terms.Repair = slices.Contains(words, "repair")
+		e.Small = slices.Contains(words, "small")
+		if slices.Contains(words, "tonight") {
+			e.Terms.NotBefore = now.Add(time.Minute)
+		}
+		if slices.Contains(words, "paced") {
+			e.Gate = wire.OrderWaitsCanary
+		}
+	}
+	return all
+}
+
+func holding(q []Entry, holds string) Claim {
+	c := Claim{Idle: true, Holds: holds}
+	for _, e := range q {
+		if e.Claimed {
+			c.Have = append(c.Have, e.ID)
+		}
+	}
+	return c
+}
+
+func TestNextFollowsTurnsRepairsAndPacing(t *testing.T) {
+	for _, c := range []struct {
+		queue, holds string
+		want         int
+	}{
+		{"paced,plain", "", 1},
+		{"paced,turn", "", -1},
+		{"back,turn", "", -1},
+		{"claimed,turn", "", -1},
+		{"turn,claimed", "", -1},
+		{"claimed,turn,plain", "", 2},
+		{"tonight,turn", "", 1},
+		{"claimed repair,turn", "", 1},
+		{"paced repair,turn", "", 1},
+		{"claimed alone,plain,repair", "", 2},
+		{"plain,repair", "disk_floor", 1},
+		{"plain,repair", wire.CodeDraining, -1},
+		{"paced repair,tonight repair", "", -1},
+	} {
+		q := ruledQueue(c.queue)
+		if got := Next(q, holding(q, c.holds), now); got != c.want {
+			t.Errorf("%s with the hold %q: entry %d is next, want %d", c.queue, c.holds, got, c.want)
+		}
+	}
+}
+
+func TestOnlyPacingAndTurnOfSmallBatchInvite(t *testing.T) {
+	for list, want := range map[string]bool{
+		"small paced": true, "claimed,small turn": true,
+		"paced": false, "claimed,turn": false, "small paced tonight": false, "small paced back": false, "claimed small turn": false,
+	} {
+		q := ruledQueue(list)
+		if got := Invites(q, holding(q, ""), now); got != want {
+			t.Errorf("%s: %v, want %v", list, got, want)
+		}
+		if Invites(q, holding(q, "disk_floor"), now) {
+			t.Errorf("%s: a blocked machine is invited", list)
+		}
+	}
+}
+
+func TestGuardSurvivesStorage(t *testing.T) {
+	o := example(1)
+	o.Terms.Guarded = true
+	o.RetryAt = now.Add(time.Second)
+	stored := o.Stored()
+	if stored.RetryAt.Before(now.AddDate(1000, 0, 0)) {
+		t.Errorf("a planed without batches would hand out the order at %s", stored.RetryAt)
+	}
+	var e Entry
+	b, _ := o.Entry().MarshalBinary()
+	if err := e.UnmarshalBinary(b); err != nil || !e.Guarded {
+		t.Fatal(e, err)
+	}
+	e.Attach(stored.Terms)
+	stored.Attach(stored.Terms)
+	if !stored.RetryAt.Equal(o.RetryAt) || !e.RetryAt.Equal(o.RetryAt) {
+		t.Errorf("the order is held back until %s, and its entry until %s", stored.RetryAt, e.RetryAt)
+	}
+}
