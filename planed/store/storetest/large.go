@@ -68,45 +68,52 @@ func (b *Box) Request() store.MachineRequest { return b.request(Base) }
 // BenchmarkBatch measures a batch for 5,000 machines.
 func BenchmarkBatch(b *testing.B, s Importer) {
 	ctx, boxes := b.Context(), ManyBoxes(b, s, 5000)
-	var id string
+	submit := func(b *testing.B, pacing wire.Pacing) string {
+		id := wire.NewOrderID()
+		SubmitTo(b, s, id, pacing, boxes)
+		return id
+	}
+	check := func(b *testing.B, err error) {
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+	cancel := func(b *testing.B, id string) { check(b, errorOf(s.CancelBatch(ctx, Owner.Person, id, Owner, Base))) }
 	b.Run("Submit", func(b *testing.B) {
 		for b.Loop() {
-			id = wire.NewOrderID()
-			SubmitTo(b, s, id, wire.Pacing{Canary: 1}, boxes)
+			id := submit(b, wire.Pacing{Canary: 1})
+			b.StopTimer()
+			cancel(b, id)
+			b.StartTimer()
 		}
 	})
+	b.Run("Cancel", func(b *testing.B) {
+		for b.Loop() {
+			b.StopTimer()
+			id := submit(b, wire.Pacing{})
+			b.StartTimer()
+			cancel(b, id)
+		}
+	})
+
+	const places = 100
+	id := submit(b, wire.Pacing{Parallel: places})
+	for _, box := range boxes[:places] {
+		check(b, errorOf(s.ClaimOrder(ctx, box.Request(), order.Claim{})))
+	}
 	repeat := func(name string, f func() error) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				if err := f(); err != nil {
-					b.Fatal(err)
-				}
+				check(b, f())
 			}
 		})
 	}
+	repeat("EmptyClaim", func() error { return errorOf(s.ClaimOrder(ctx, boxes[places].Request(), order.Claim{})) })
 	repeat("Read", func() error { return errorOf(s.Batch(ctx, Owner.Person, id, Owner, Base)) })
 	repeat("ListPage", func() error {
 		_, _, err := s.Orders(ctx, store.OrderFilter{Batch: id, Limit: 500, Now: Base}, Owner)
 		return err
 	})
 	later := store.Selection{Now: Base.Add(time.Hour)}
-	repeat("Overdue", func() error {
-		return s.OverdueOrders(ctx, later, Owner, func(*order.Order, *machine.Row) {})
-	})
-	claim := func(box *Box) error { return errorOf(s.ClaimOrder(ctx, box.Request(), order.Claim{})) }
-	if err := claim(boxes[0]); err != nil { // the canary
-		b.Fatal(err)
-	}
-	repeat("EmptyClaim", func() error { return claim(boxes[1]) })
-	b.Run("Cancel", func(b *testing.B) {
-		for b.Loop() {
-			b.StopTimer()
-			id = wire.NewOrderID()
-			SubmitTo(b, s, id, wire.Pacing{}, boxes)
-			b.StartTimer()
-			if _, err := s.CancelBatch(ctx, Owner.Person, id, Owner, Base); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
+	repeat("Overdue", func() error { return s.OverdueOrders(ctx, later, Owner, func(*order.Order, *machine.Row) {}) })
 }
