@@ -45,6 +45,12 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	if _, _, err := s.SubmitOrder(t.Context(), sub, by, now); err != nil {
 		t.Fatal(err)
 	}
+	paced := *sub
+	paced.ID = "b"
+	batch := &wire.BatchSubmission{ID: "b", Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}
+	if _, err := s.SubmitBatch(t.Context(), batch, by, now); err != nil {
+		t.Fatal(err)
+	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +59,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	s = open()
 	defer s.Close()
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
-	if err != nil || len(all) != 1 || all[0].State != wire.OrderWaiting {
+	if err != nil || len(all) != 2 || all[0].State != wire.OrderWaiting || all[0].Terms.Batch != "b" || all[1].State != wire.OrderWaiting {
 		t.Error(all, err)
 	}
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
