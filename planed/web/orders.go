@@ -72,7 +72,7 @@ func (p *Pages) machineOf(ctx context.Context, id string) (*wire.Machine, string
 func (p *Pages) stuckMachines(ctx context.Context, v visitor) ([]wire.MachinePlace, error) {
 	now := p.Now()
 	stuck := map[wire.MachinePlace]bool{}
-	err := p.Store.OverdueOrders(ctx, v.by(), now, func(o *order.Order, row *machine.Row) {
+	err := p.Store.OverdueOrders(ctx, p.selection(store.Selection{Presence: wire.Present}), v.by(), func(o *order.Order, row *machine.Row) {
 		if m := row.View(p.Policy, p.Store.Epoch(), now); o.Stuck(&m, now) {
 			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
 		}

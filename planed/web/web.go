@@ -64,7 +64,7 @@ type Store interface {
 	Look(ctx context.Context, code secret.Digest, by machine.By, now time.Time) (enroll.Request, error)
 	Decide(ctx context.Context, d store.Decision) (store.Decided, error)
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
-	OverdueOrders(ctx context.Context, by machine.By, now time.Time, f func(*order.Order, *machine.Row)) error
+	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
 	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
