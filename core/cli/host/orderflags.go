@@ -1,12 +1,9 @@
 package host
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
-	"path"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,7 +14,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -198,51 +194,4 @@ func readOrderPart(r io.Reader, what string) ([]byte, error) {
 		return nil, fault.Usagef("%s is longer than %d KiB, the limit for an order", what, wire.MaxOrderInput>>10)
 	}
 	return data, nil
-}
-
-// readScript returns the content of a file, or of standard input for "-".
-func readScript(c *command.Call, name string) ([]byte, error) {
-	source := c.Input()
-	if name != "-" {
-		f, err := textfile.Open(c.File(name))
-		if err != nil {
-			return nil, fmt.Errorf("cannot read the script: %w", err)
-		}
-		defer f.Close()
-		source = f
-	}
-	script, err := readOrderPart(source, "the script")
-	switch {
-	case err != nil:
-		return nil, err
-	case len(script) == 0:
-		return nil, fault.Usagef("the script %s is empty", name)
-	case hasForeignLine(script):
-		noteForeignScript(c)
-	}
-	return script, nil
-}
-
-// scriptName returns the name under which lists show a script.
-func scriptName(file string) wire.Exact {
-	if file == "-" {
-		return "script"
-	}
-	return wire.Exact(filepath.Base(file))
-}
-
-// isForeignScript reports whether argv starts a shell that reads a script in Windows format from "input".
-func isForeignScript(argv []string, input []byte) bool {
-	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
-		!slices.Contains(argv, "-c") && hasForeignLine(input)
-}
-
-// hasForeignLine reports whether the first line of a script has a byte order mark or ends in CRLF.
-func hasForeignLine(script []byte) bool {
-	first := script[:bytes.IndexByte(script, '\n')+1]
-	return !bytes.Equal(first, textfile.Decode(first))
-}
-
-func noteForeignScript(c *command.Call) {
-	c.Notef("fleet: the script has CR line ends or a byte order mark, which the shell reads as part of the commands\nhint: convert the script with dos2unix")
 }
