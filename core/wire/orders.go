@@ -116,6 +116,7 @@ const (
 	OrderWaitsCanary = "batch_canary"    // the canaries of the batch have not succeeded yet
 	OrderWaitsPlace  = "batch_parallel"  // all places of the batch are occupied
 	OrderWaitsSilent = "batch_paused"    // see BatchPaused
+	OrderWaitsPaused = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
 	OrderWaitsCheck  = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 

@@ -25,6 +25,9 @@ func ruledQueue(list string) []Entry {
 		if slices.Contains(words, "paced") {
 			e.Gate = wire.OrderWaitsCanary
 		}
+		if slices.Contains(words, "paused") {
+			e.Gate = wire.OrderWaitsSilent
+		}
 	}
 	return all
 }
@@ -76,6 +79,25 @@ func TestOnlyPacingAndTurnOfSmallBatchInvite(t *testing.T) {
 		}
 		if Invites(q, holding(q, "disk_floor"), now) {
 			t.Errorf("%s: a blocked machine is invited", list)
+		}
+	}
+}
+
+func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
+	for list, want := range map[string]string{
+		"paused,turn":         wire.OrderWaitsPaused,
+		"paused,turn,turn":    wire.OrderWaitsPaused,
+		"paced,turn":          wire.OrderWaitsTurn,
+		"claimed paused,turn": wire.OrderWaitsTurn,
+		"paused tonight,turn": "",
+		"paused,plain":        "",
+		"paused,repair":       "",
+	} {
+		q := ruledQueue(list)
+		last := example(q[len(q)-1].Number)
+		last.Explain(q, now)
+		if got := strings.Join(last.Waits, ","); got != want {
+			t.Errorf("%s: the last order waits for %q, want %q", list, got, want)
 		}
 	}
 }

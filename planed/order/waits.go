@@ -36,21 +36,32 @@ func Remember(queue []Entry, holds string) (changed []Entry) {
 
 // behind reports whether another order of the machine must end before this one can start.
 func behind(queue []Entry, own *Entry, now time.Time) bool {
-	if own.Terms.Repair {
-		return false
-	}
 	for i := range queue {
-		e := &queue[i]
-		if e.Number == own.Number {
-			continue
-		}
-		sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
-		before := e.inLine(now) && (e.Claimed || e.Number < own.Number)
-		if sameLine && before || e.Claimed && (e.Alone || own.Alone) {
+		if queue[i].precedes(own, now) {
 			return true
 		}
 	}
 	return false
+}
+
+// behindPaused reports whether such an order waits for a paused batch, which can take as long as a machine stays silent.
+func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
+	for i := range queue {
+		if e := &queue[i]; !e.Claimed && e.Gate == wire.OrderWaitsSilent && e.precedes(own, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// precedes reports whether e must end before another order of the same machine can start.
+func (e *Entry) precedes(own *Entry, now time.Time) bool {
+	if own.Terms.Repair || e.Number == own.Number {
+		return false
+	}
+	sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
+	before := e.inLine(now) && (e.Claimed || e.Number < own.Number)
+	return sameLine && before || e.Claimed && (e.Alone || own.Alone)
 }
 
 // Explain sets o.Waits for a waiting order in this queue.
@@ -70,7 +81,10 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	if e.Gate != "" {
 		o.Waits = append(o.Waits, e.Gate)
 	}
-	if behind(queue, e, now) {
+	switch {
+	case behindPaused(queue, e, now):
+		o.Waits = append(o.Waits, wire.OrderWaitsPaused)
+	case behind(queue, e, now):
 		o.Waits = append(o.Waits, wire.OrderWaitsTurn)
 	}
 }
