@@ -163,11 +163,40 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendInParts(ctx, ready)
 	}
 	p.correctRecords(records)
+	p.followRetries(ctx, ready)
 	for _, e := range withoutError(ready) {
 		e.Order.Argv = e.job.Work.Argv
 		e.Err = p.neverRuns(e)
 	}
 	return nil
+}
+
+// followRetries replaces the orders that a retry has replaced, so that a repeated submission reports the latest result
+// of each machine.
+func (p *Plan) followRetries(ctx context.Context, entries []*Entry) {
+	retried := map[string]*Entry{}
+	filter := wire.OrderFilter{Batch: p.request.Batch}
+	for _, e := range withoutError(entries) {
+		if e.Order.Retried {
+			retried[e.ID] = e
+			filter.Submitter = e.Order.Submitter
+		}
+	}
+	if len(retried) == 0 {
+		return
+	}
+	current, err := p.by.Client.Orders(ctx, filter)
+	if err != nil {
+		for _, e := range retried {
+			e.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(e.Order), err)
+		}
+		return
+	}
+	for _, o := range current {
+		if e := retried[o.Machine]; e != nil {
+			e.Order = o
+		}
+	}
 }
 
 func withoutError(entries []*Entry) (ready []*Entry) {
