@@ -33,6 +33,9 @@ func (o *windowOptions) apply(w *operator.Work, now time.Time) error {
 		if w.NotBefore, _, err = parseTime(o.notBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
 		}
+		if err := o.checkPassed(w.NotBefore, now); err != nil {
+			return err
+		}
 	}
 	if !w.NotBefore.After(now) {
 		w.NotBefore = time.Time{}
@@ -49,6 +52,20 @@ func (o *windowOptions) apply(w *operator.Work, now time.Time) error {
 			WithHint("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)
 	}
 	return nil
+}
+
+// justPassed is how long ago --not-before may be without a window. It allows for a script that passes the present time.
+const justPassed = 5 * time.Minute
+
+// checkPassed refuses a start that has passed, because a wrong date would run at once what was meant for the night. If
+// --expires names a time too, the two describe a window that is open.
+func (o *windowOptions) checkPassed(start, now time.Time) error {
+	_, relative, err := parseTime(o.expires, now)
+	if now.Sub(start) <= justPassed || err == nil && !relative {
+		return nil
+	}
+	return fault.Usagef("--not-before: %s has passed; it is %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
+		WithHint("to start now, omit --not-before")
 }
 
 const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
@@ -79,18 +96,18 @@ func (o *windowOptions) applyExpiry(w *operator.Work, now time.Time) error {
 	return nil
 }
 
-// localLayouts are the forms of a time in the zone of this computer.
-var localLayouts = []string{"2006-01-02 15:04:05", "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly}
+// timeLayouts are the forms of a time. Those without a zone are in the zone of this computer.
+var timeLayouts = []string{
+	time.RFC3339, "2006-01-02T15:04Z07:00",
+	"2006-01-02 15:04:05", "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly,
+}
 
 // parseTime reads a duration from now, a time in the format of RFC 3339, or a local date with an optional time.
 func parseTime(text string, now time.Time) (t time.Time, relative bool, err error) {
 	if d, err := command.ParseSpan(text); err == nil {
 		return now.Add(d), true, nil
 	}
-	if t, err := time.Parse(time.RFC3339, text); err == nil {
-		return t, false, nil
-	}
-	for _, layout := range localLayouts {
+	for _, layout := range timeLayouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
 			return t, false, nil
 		}

@@ -17,7 +17,7 @@ func window(notBefore, expires string) *windowOptions {
 }
 
 func TestNotBeforeHasThreeForms(t *testing.T) {
-	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z"} {
+	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
 		var w operator.Work
 		err := window(text, "").apply(&w, noon)
 		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+usualExpiry {
@@ -31,11 +31,23 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 		"before it may start": window("2h", "1h"),
 		"is at most":          window("31d", ""),
 		"more than 0":         window("", "2027-01-30"),
+		"has passed":          window("2027-01-31T02:00", "12h"),
+		"omit --not-before":   window("2026-02-01", ""),
 		"neither a duration":  window("tonight", ""),
 	} {
 		f := fault.Of(o.apply(new(operator.Work), noon))
 		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
 			t.Errorf("%+v: %v", o, f)
+		}
+	}
+}
+
+func TestOpenWindowStartsAtOnce(t *testing.T) {
+	for _, o := range []*windowOptions{window("2027-01-31T02:00", "2027-01-31T14:00"), window("2027-01-31T11:59", ""), window("0", "")} {
+		var w operator.Work
+		err := o.apply(&w, noon)
+		if err != nil || !w.NotBefore.IsZero() {
+			t.Errorf("%+v: %+v, %v", o, w, err)
 		}
 	}
 }
