@@ -158,7 +158,7 @@ func batchOutput(ctx context.Context, c *command.Call, via reach.Reach, finder *
 	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return fanout.Outcome{Printed: true}, links.Print(ctx, one, ids[one.ID])
 	}
-	return fanout.Spec{Streams: true}.List().Each(ctx, c, machines, printOne, nil)
+	return fanout.Spec{Streams: true, Counts: "reading the output"}.List().Each(ctx, c, machines, printOne, nil)
 }
 
 // noOutput returns the error for an order that has no session on its machine.

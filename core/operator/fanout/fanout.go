@@ -57,6 +57,8 @@ type Spec struct {
 	Paced bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
+	// Counts, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
+	Counts string
 	// Previews means that the command implements --dry-run itself. Spec.Over then calls the Do function in a
 	// dry run too, and that function must not change anything.
 	Previews bool

@@ -431,6 +431,9 @@ func (r *run) summary() string {
 	if r.sum.NotBegun > 0 {
 		text += fmt.Sprintf(", %d not begun", r.sum.NotBegun)
 	}
+	if counts := r.sel.spec.Counts; counts != "" {
+		text = counts + ": " + text
+	}
 	if r.dry {
 		text = "dry run, nothing was done: " + text
 	}
