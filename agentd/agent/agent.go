@@ -42,6 +42,7 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/facts"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
@@ -63,7 +64,7 @@ const (
 	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this time,
 	// it reports that reason to the plane.
 	reasonHolds = 2 * time.Minute
-	// recheckEvery is how often agentd measures the capacity and refreshes the blockers it detects itself.
+	// recheckEvery is how often agentd measures the capacity, and refreshes the facts and the blockers it detects itself.
 	recheckEvery = 30 * time.Second
 )
 
@@ -104,6 +105,7 @@ type Agent struct {
 	loop        atomic.Pointer[check.Loop]
 	probes      *readiness.Keeper
 	capacity    *capacity.Reader
+	facts       *facts.Reader
 	sessions    *session.Manager
 	workspaces  *workspace.Manager
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
@@ -362,6 +364,10 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Sockets = &Sockets{}
 	}
 	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
+	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, place.FactsDir), Log: a.Log}
+	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		a.Log.Warn("cannot create the directory for facts", "error", err)
+	}
 	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
 	a.capacity.Init()
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,

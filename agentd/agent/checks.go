@@ -78,6 +78,7 @@ func (a *Agent) body() wire.CheckBody {
 	// request but carry results from before that request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
+	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Readiness, b.Own = a.probes.Snapshot()
 	if s := a.signers.Load(); s != nil {
 		b.Signers = *s
@@ -117,8 +118,9 @@ func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	}
 }
 
-// measure returns the exact capacity of the machine. It may block on disk I/O.
+// measure returns the exact capacity of the machine, and refreshes the facts. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
+	a.facts.Read()
 	c, err := capacity.System(a.Dirs.Data)
 	c.Sessions = a.sessions.Running()
 	if r := a.orders.Load(); r != nil && c.Sessions > 0 {

@@ -86,7 +86,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.Tied = o.ID != ""
 	cfg.Cgroup = m.cgroupOf(id)
 	cfg.ID, cfg.Token = id, rec.Token
-	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(filepath.Dir(m.Dir), place.CurrentLink, "agentd"))
+	data := filepath.Dir(m.Dir)
+	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(data, place.CurrentLink, "agentd"),
+		"FLEET_FACTS="+filepath.Join(data, place.FactsDir))
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return "", err
 	}

@@ -38,8 +38,9 @@ full name or ID of a linked machine does not.
 If the usage says MACHINE|SELECTOR, flags can select machines instead. -l k=v,k2!=v2
 selects by labels; k!=v also selects machines without the label. --presence, --lifecycle,
 --readiness, --blocker, --accepting and --agent-version select by state, and --owner by
-person. A machine must match all given
-flags. --all selects every machine. The plane is asked once, at the start.
+person. --fact k=v selects by what machines say about themselves, which nobody verifies.
+A machine must match all given flags. --all selects every machine. The plane is asked once,
+at the start.
 
   --yes           confirm the selection, for commands that cannot be undone
   --dry-run       list the machines and connect to none

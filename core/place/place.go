@@ -82,9 +82,10 @@ const (
 	LockFile         = "lock"
 	LogDir           = "log"
 	LogFile          = "log/agentd.log"
-	FactsFile        = "facts.json"
-	HeldFile         = "held"   // names a failed or rolled-back version, which automatic updates skip
-	ListenFile       = "listen" // the loopback address of the agent's API, if it has one
+	FactsFile        = "facts.json" // what agentd tells its probes
+	FactsDir         = "facts.d"    // files with K=V lines, which the machine reports to the plane
+	HeldFile         = "held"       // names a failed or rolled-back version, which automatic updates skip
+	ListenFile       = "listen"     // the loopback address of the agent's API, if it has one
 )
 
 // Names of the files in the runtime directory.

@@ -156,6 +156,10 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 // the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
 // the response must fit within maxPage.
 func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
+	facts, err := wire.ParseFactConditions(f.Facts)
+	if err != nil {
+		return &machinePage{err: fault.Usagef("--fact: %s", err)}
+	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p, began := &machinePage{}, time.Now()
@@ -166,6 +170,9 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	p.err = rows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
 		if !complete(&m) {
 			return c.incomplete()
+		}
+		if !facts.Match(m.Facts) {
+			return nil
 		}
 		// Apply these filters here too, because older planes do not support them.
 		if f.Accepting != nil && m.Accepting != *f.Accepting || f.Owner != "" && m.Owner != f.Owner || f.Readiness != "" && m.Readiness.State != f.Readiness {
@@ -191,5 +198,5 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 
 // memoryOf estimates how many bytes m occupies in memory. `size` is the length of its JSON.
 func memoryOf(m *wire.Machine, size int) int {
-	return size + 1<<10 + 128*(len(m.Labels)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
+	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
 }

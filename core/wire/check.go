@@ -149,6 +149,9 @@ type CheckBody struct {
 	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
 	// (R18).
 	Proxy bool `json:"proxy,omitempty"`
+	// Facts is what the machine says about itself (see FactKernel). It is omitted until agentd has collected
+	// them, and the plane then keeps the facts that it has.
+	Facts map[string]string `json:"facts,omitempty"`
 }
 
 // Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the

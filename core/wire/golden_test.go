@@ -30,6 +30,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"notification":      wire.Notification{Schema: wire.SchemaNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},
 		"resolved":          wire.Resolved{Schema: wire.SchemaResolved},
+		"counts":            wire.Counts{Schema: wire.SchemaCounts},
 		"order":             wire.OrderRecord{Schema: wire.SchemaOrder},
 		"orders":            wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{}},
 		"order-text":        wire.Order{Schema: wire.SchemaOrderText},

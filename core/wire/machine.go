@@ -55,6 +55,7 @@ type Machine struct {
 	Requests       MachineRequests   `json:"requests"`
 	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
 	Capacity       *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
+	Facts          map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
@@ -163,6 +164,8 @@ type MachineFilter struct {
 	Owner     string // a person's name
 	Readiness string // a value of MachineReadiness.State
 	Accepting *bool  // the value of Machine.Accepting
+	// Facts holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
+	Facts string
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.

@@ -35,6 +35,9 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 		b = b.int(`,"capacity":{"cpus":`, int64(c.CPUs)).float(`,"load":`, &c.Load).int(`,"memory_free_bytes":`, c.MemoryBytes)
 		b = b.int(`,"disk_free_bytes":`, c.DiskBytes).int(`,"sessions":`, int64(c.Sessions)).int(`,"orders":`, int64(c.Orders)).raw("}")
 	}
+	if len(m.Facts) > 0 {
+		b = b.labels(`,"facts":`, m.Facts)
+	}
 	return b.raw("}")
 }
 

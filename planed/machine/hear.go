@@ -92,7 +92,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 3
+const bodyFormat = 4
 
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -116,6 +116,9 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
 	t.Signers, t.Capacity, t.Answers = signers(b.Signers), capacity(b.Capacity), answers(b.Answers)
+	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
+		t.Facts = facts(b.Facts)
+	}
 	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
 	// their codes. Update just those blockers and keep the rest (R15).
 	if len(b.Own) > 0 {

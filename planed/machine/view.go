@@ -29,6 +29,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Orders:   wire.MachineOrders{Waiting: r.Waiting, Running: r.Claimed},
 		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate), Probe: wire.TimeOf(r.Asked.Probe)},
 		Capacity: r.Told.Capacity,
+		Facts:    r.Told.Facts,
 	}
 	if r.Credential.Keys.Mtls {
 		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)

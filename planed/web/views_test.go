@@ -38,7 +38,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	s.t.Helper()
 	id := s.admit(name, env)
 	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: blockers}, Capacity: &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20}}
-	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running"}}`), body))
+	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.Check(s.t.Context(), store.Check{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		Check: machine.Check{Presented: machine.Bearer(secret.Of(name).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: s.clock.Now()}})
 	must(s.t, err)
@@ -174,4 +174,11 @@ func TestFailedOrderNeedsAttentionForOneDayAfterItsEnd(t *testing.T) {
 	b := s.browser()
 	b.signIn("dana")
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders recent on laptop expired Machines")
+}
+
+func TestMachinePageShowsFactsAsUnverified(t *testing.T) { // R44
+	s := newSite(t)
+	b := s.browser()
+	b.signIn("dana")
+	b.do("GET", "/machines/"+s.running("box", "prod"), nil).shows(t, 200, "Nobody has verified it. app &lt;script&gt;")
 }

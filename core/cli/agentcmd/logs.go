@@ -27,7 +27,7 @@ type logsOptions struct {
 	uploaded     bool
 }
 
-var logsSpec = fanout.Spec{Does: "show its log", Linked: true, Streams: true}
+var logsSpec = fanout.Spec{Does: "show its log", ReadsOnly: true, Linked: true, Streams: true}
 
 func logsCommand(via reach.Reach) *command.Command {
 	var opts logsOptions
@@ -128,7 +128,7 @@ func logOutput(one *fanout.One) io.Writer {
 
 // logsAtPlane implements fleet logs --request and fleet logs --uploaded.
 func logsAtPlane(ctx context.Context, c *command.Call, opts logsOptions) error {
-	spec := fanout.Spec{Does: "show its uploaded log", Streams: true}
+	spec := fanout.Spec{Does: "show its uploaded log", ReadsOnly: true, Streams: true}
 	if opts.request {
 		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait}
 	}

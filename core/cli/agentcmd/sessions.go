@@ -21,7 +21,7 @@ type sessionsOptions struct {
 	watch   bool
 }
 
-var sessionsSpec = fanout.Spec{Does: "list its sessions", Linked: true}
+var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true}
 
 func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions

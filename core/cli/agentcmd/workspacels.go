@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", Linked: true}
+var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, Linked: true}
 
 func workspaceLsCommand(via reach.Reach) *command.Command {
 	return &command.Command{

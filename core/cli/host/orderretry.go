@@ -83,7 +83,7 @@ func runOrderRetry(ctx context.Context, e *env, c *command.Call, via reach.Reach
 		return err
 	}
 	if opts.addNew {
-		if err := r.addNew(ctx, o.Client); err != nil {
+		if err := r.addNew(ctx, c, o.Client); err != nil {
 			return err
 		}
 	}
@@ -228,7 +228,7 @@ func (r *retry) addMissed() {
 
 // addNew adds the machines that match a selector of the batch, and are not in it. If several selectors match a machine,
 // the latest one decides.
-func (r *retry) addNew(ctx context.Context, client *planeclient.Client) error {
+func (r *retry) addNew(ctx context.Context, c *command.Call, client *planeclient.Client) error {
 	asked := false
 	for _, s := range slices.Backward(r.records) {
 		if s.Filter == nil {
@@ -239,6 +239,7 @@ func (r *retry) addNew(ctx context.Context, client *planeclient.Client) error {
 			return err
 		}
 		asked = true
+		fanout.NoteFacts(c, *s.Filter)
 		for _, m := range places {
 			if _, has := r.again[m.ID]; !has && !r.members[m.ID] {
 				r.again[m.ID] = repeated{m, s}

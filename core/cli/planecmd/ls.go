@@ -15,6 +15,8 @@ type lsOptions struct {
 	sortBy    string
 	output    string
 	outputSet bool
+	countBy   string
+	counts    bool
 	watch     bool
 }
 
@@ -34,10 +36,15 @@ update, restart, handoff (a restart as another version) or revoked (the plane re
 your link, and the labels. --sort puts the machine with the most room first, or with age, the
 one that has been silent for the longest time.
 
+-o also takes columns, such as name,label.env,fact.kernel, and --count-by counts the machines that
+have the same values in them. A fact is what a machine said about itself in its last check; fleet
+show lists them. -o ansible prints an inventory with a group for each label.
+
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: command.JSONFlags(true).With(fanout.SelectFlags()...).With(
-			command.String(&opts.output, "output", "", "`FORMAT` of the table: wide adds more columns").Alias("o").WasSet(&opts.outputSet),
+			command.String(&opts.output, "output", "", "`FORMAT`: wide, ansible, or columns separated by commas").Alias("o").WasSet(&opts.outputSet),
+			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").WasSet(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
 		),
@@ -50,7 +57,21 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 	}
 }
 
-func (o lsOptions) wide() bool { return o.output == "wide" }
+func (o lsOptions) wide() bool    { return o.output == "wide" }
+func (o lsOptions) ansible() bool { return o.output == "ansible" }
+
+// columns returns the columns of -o or --count-by, or nil if the command line chooses none.
+func (o lsOptions) columns() ([]column, error) {
+	switch {
+	case o.counts:
+		return parseColumns("--count-by", o.countBy)
+	case !o.outputSet || o.wide() || o.ansible():
+		return nil, nil
+	case o.output == "json" || o.output == "yaml" || o.output == "":
+		return nil, fault.Usagef("-o must be wide, ansible or a list of columns, not %q", o.output).WithHint("--json and --jsonl print JSON")
+	}
+	return parseColumns("-o", o.output)
+}
 
 func (o lsOptions) check(c *command.Call) error {
 	_, knownKey := sortKeys[o.sortBy]
@@ -59,10 +80,12 @@ func (o lsOptions) check(c *command.Call) error {
 		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
 	case !knownKey:
 		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
-	case o.outputSet && !o.wide():
-		return fault.Usagef("-o must be wide, not %q", o.output).WithHint("--json and --jsonl print JSON")
-	case o.wide() && c.WantsJSON():
-		return fault.Usagef("-o wide prints a table, so it does not work with --json or --jsonl")
+	case o.outputSet && c.WantsJSON():
+		return fault.Usagef("-o prints text, so it does not work with --json or --jsonl")
+	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
+		return fault.Usagef("--count-by does not work with -o, --sort or --watch")
+	case o.ansible() && (o.watch || o.sortBy != "name"):
+		return fault.Usagef("-o ansible does not work with --sort or --watch")
 	}
 	return nil
 }
@@ -89,7 +112,12 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	if len(c.Args) > 0 {
 		source = &namedMachines{client: client, names: c.Args}
 	}
-	if opts.watch {
+	switch {
+	case opts.counts:
+		return printCounts(ctx, c, layout.columns, source)
+	case opts.ansible():
+		return printInventory(ctx, c, source)
+	case opts.watch:
 		return watchMachines(ctx, c, layout, source.all)
 	}
 	return printMachines(ctx, c, layout, source)

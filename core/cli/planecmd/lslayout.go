@@ -17,18 +17,23 @@ import (
 
 // listLayout holds the sort order and the columns of fleet ls.
 type listLayout struct {
-	key   sortKey // if nil, machines are sorted by name
-	wide  bool
-	links func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
+	key     sortKey // if nil, machines are sorted by name
+	wide    bool
+	columns []column                                 // if nil, the table has its usual columns
+	links   func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
 }
 
 func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
-	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide()}
+	columns, err := opts.columns()
+	if err != nil {
+		return listLayout{}, err
+	}
+	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns}
 	layout.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
 	}
-	_, err := layout.links()
+	_, err = layout.links()
 	return layout, err
 }
 
@@ -61,6 +66,9 @@ func (l listLayout) sort(machines []wire.Machine) {
 }
 
 func (l listLayout) grid(machines []wire.Machine) *view.Grid {
+	if l.columns != nil {
+		return columnGrid(l.columns, machines)
+	}
 	g := machineGrid(machines)
 	extend := func(values func(wire.Machine) []string, head ...string) {
 		g.Head = append(g.Head, head...)

@@ -75,3 +75,15 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 	}
 	return f(list, 0) // the whole list is in memory already
 }
+
+// eachListed calls f for each machine of the source.
+func eachListed(ctx context.Context, source machineSource, f func(*wire.Machine) error) error {
+	return source.eachPage(ctx, func(page wire.Machines, _ int) error {
+		for i := range page.Machines {
+			if err := f(&page.Machines[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -37,6 +37,9 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 			if !layout.wide && !c.JSONLines {
 				stable.Capacity, stable.Readiness.At = nil, nil // these fields are not printed, so ignore changes to them
 			}
+			if layout.columns == nil && !c.JSONLines {
+				stable.Facts = nil
+			}
 			now[m.ID] = stable
 			if was, ok := before[m.ID]; ok && reflect.DeepEqual(was, stable) {
 				continue
@@ -69,6 +72,9 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	fields := []string{view.MachineName(m.Name, m.ID), m.Presence, view.LifecycleWords(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
 		fields = append(fields, layout.wideColumns(m)...)
+	}
+	if layout.columns != nil {
+		fields = columnTexts(layout.columns, &m)
 	}
 	_, err := c.Stdout.Printf("%s\n", strings.Join(fields, "  "))
 	return err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/ask"
@@ -98,6 +100,11 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 	if c := m.Capacity; c != nil {
 		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", view.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", view.Count(c.Sessions, "session", "sessions"), view.Count(c.Orders, "order", "orders"))
+	}
+	heading := "facts:"
+	for _, key := range slices.Sorted(maps.Keys(m.Facts)) {
+		w.Printf("%-12s %s=%s\n", heading, view.Clean(key), view.Clean(m.Facts[key]))
+		heading = ""
 	}
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
 	if at := m.Credential.ExpiresAt; at != nil {

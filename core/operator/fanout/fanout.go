@@ -39,6 +39,8 @@ const DefaultParallel = 16
 type Spec struct {
 	// Does is the verb that a dry run prints, such as "stop".
 	Does string
+	// ReadsOnly means that the command changes nothing.
+	ReadsOnly bool
 	// Several allows more than one MACHINE argument.
 	Several bool
 	// Trailing means that the command accepts further arguments after MACHINE. If flags select the

@@ -61,12 +61,12 @@ func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select
 // Selectors returns the flags that select machines instead of a MACHINE argument.
 func Selectors() command.Flags { return SelectFlags().With(allFlag(new(bool))) }
 
-// SelectFlags returns the flags that select machines by labels or state. Filter reads them.
+// SelectFlags returns the flags that select machines by labels, facts or state. Filter reads them.
 func SelectFlags() command.Flags { return new(filterOptions).flags() }
 
 // filterOptions holds the values of SelectFlags.
 type filterOptions struct {
-	labels                                                       []string
+	labels, facts                                                []string
 	owner, presence, lifecycle, readiness, blocker, agentVersion filterValue
 	accepting, acceptingSet                                      bool
 }
@@ -97,6 +97,7 @@ func (v filterValue) check(name string, allowed ...string) error {
 func (o *filterOptions) flags() command.Flags {
 	return command.Flags{
 		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2`").Alias("l"),
+		command.Strings(&o.facts, "fact", "select by what machines say about themselves, `K=V` or K!=V"),
 		o.owner.flag("owner", "select the machines of `PERSON`"),
 		o.presence.flag("presence", "select by presence `STATE`: present, absent or never"),
 		o.lifecycle.flag("lifecycle", "select by lifecycle `STATE`: running, stopped, unknown or never"),
@@ -112,7 +113,9 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	var o filterOptions
 	c.Bind(o.flags())
 	selector := filterValue{text: strings.Join(o.labels, ","), set: len(o.labels) > 0} // repeated -l flags are combined with AND
+	facts := filterValue{text: strings.Join(o.facts, "\n"), set: len(o.facts) > 0}
 	f := wire.MachineFilter{
+		Facts:        facts.text,
 		Selector:     selector.text,
 		Owner:        o.owner.text,
 		Presence:     o.presence.text,
@@ -126,6 +129,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	}
 	err := cmp.Or(
 		selector.check("selector"),
+		facts.check("fact"),
 		o.presence.check("presence", wire.Present, wire.Absent, wire.Never),
 		o.lifecycle.check("lifecycle", wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever),
 		o.readiness.check("readiness", wire.Ready, wire.Blocked, wire.ReadinessUnknown),
@@ -139,5 +143,15 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	if _, err := wire.ParseSelector(f.Selector); err != nil {
 		return f, fault.Usagef("--selector: %s", err)
 	}
+	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
+		return f, fault.Usagef("--fact: %s", err)
+	}
 	return f, nil
+}
+
+// NoteFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
+func NoteFacts(c *command.Call, f wire.MachineFilter) {
+	if f.Facts != "" {
+		c.Notef("the machines chose themselves: a machine can claim any fact, while only people set labels")
+	}
 }

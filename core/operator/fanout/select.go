@@ -144,6 +144,9 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 		if err != nil {
 			return nil, err
 		}
+		if !s.spec.ReadsOnly && len(list) > 0 {
+			NoteFacts(c, s.filter)
+		}
 		if out, err = WithLinks(p, list); err != nil {
 			return nil, err
 		}

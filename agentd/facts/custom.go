@@ -1,0 +1,127 @@
+package facts
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	maxFiles    = 64
+	maxFileSize = 16 << 10
+)
+
+// readCustom returns the facts in the files of dir, and says what it ignored. If several lines set one fact, the
+// last line of the last file wins. Hidden files and the backups of editors do not count.
+func readCustom(dir string) (facts map[string]string, ignored []string) {
+	facts = map[string]string{}
+	names, err := listFiles(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return facts, []string{err.Error()}
+	}
+	for _, name := range names {
+		if strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") {
+			continue
+		}
+		path := filepath.Join(dir, name)
+		text, err := readSmallFile(path)
+		if err == nil {
+			err = addFacts(facts, text)
+		}
+		if err != nil {
+			ignored = append(ignored, fmt.Sprintf("%q: %v", path, err))
+		}
+	}
+	return facts, ignored
+}
+
+// listFiles returns the sorted names in dir.
+func listFiles(dir string) ([]string, error) {
+	d, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	names, err := d.Readdirnames(maxFiles + 1)
+	switch {
+	case err != nil && err != io.EOF:
+		return nil, err
+	case len(names) > maxFiles:
+		return nil, fmt.Errorf("%s has more than %d files", dir, maxFiles)
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// readSmallFile reads a regular file. It does not wait for the writer of a named pipe.
+func readSmallFile(path string) (string, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() {
+		return "", errors.New("it is not a regular file")
+	}
+	text, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	if len(text) > maxFileSize {
+		return "", fmt.Errorf("it is longer than %d bytes", maxFileSize)
+	}
+	return string(text), err
+}
+
+// addFacts adds the K=V lines of text to facts. It skips a bad line, and returns the error of the first. The error
+// does not quote the line, which could be a secret that somebody wrote to the wrong file.
+func addFacts(facts map[string]string, text string) (first error) {
+	number := 0
+	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+		number++
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+		err := addFact(facts, line)
+		if err != nil && first == nil {
+			first = fmt.Errorf("line %d %w", number, err)
+		}
+	}
+	return first
+}
+
+func addFact(facts map[string]string, line string) error {
+	key, value, found := strings.Cut(line, "=")
+	key = strings.TrimSpace(key)
+	value = strings.TrimSpace(value)
+	_, known := facts[key]
+	switch {
+	case !found || wire.CheckName(key) != nil:
+		return errors.New(`is not K=V with a key of letters, digits, ".", "_" and "-"`)
+	case wire.IsBuiltInFact(key):
+		return fmt.Errorf("sets %s, which agentd finds by itself", key)
+	case utf8.RuneCountInString(value) > wire.MaxFactValue:
+		return fmt.Errorf("has a value of more than %d characters", wire.MaxFactValue)
+	case !utf8.ValidString(value) || strings.ContainsFunc(value, func(c rune) bool { return !strconv.IsPrint(c) }):
+		return errors.New("has a value that is not printable text in UTF-8")
+	case value == "":
+		delete(facts, key)
+	case !known && len(facts) == wire.MaxCustomFacts:
+		return fmt.Errorf("is beyond the limit of %d facts", wire.MaxCustomFacts)
+	default:
+		facts[key] = value
+	}
+	return nil
+}

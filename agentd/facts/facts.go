@@ -1,0 +1,85 @@
+// Package facts collects what the machine reports about itself: its distribution, kernel, host name and boot time,
+// whether a reboot is due, and the K=V lines in a directory. It must not know the plane or the orders.
+//
+// A check uses the cached facts, so a hung disk never delays it (R17). While nothing changes on the machine, the
+// facts stay the same, because the plane writes its database whenever a check's body differs from the last one. The
+// boot time could break that: it is computed from two clocks, and so it jitters.
+package facts
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// bootJitter is how far the computed boot time must move before the fact changes, as after a step of the clock.
+const bootJitter = time.Minute
+
+// Reader keeps the facts of the machine. It is safe for concurrent use.
+type Reader struct {
+	Dir string // the directory of the custom facts
+	Log hclog.Logger
+
+	last atomic.Pointer[map[string]string]
+
+	mu      sync.Mutex // held during Read
+	boot    time.Time
+	ignored []string // what the last Read ignored, so that the log says it once
+}
+
+// Last returns the facts, or nil before the first Read. It never waits. The caller must not change the map.
+func (r *Reader) Last() map[string]string {
+	if facts := r.last.Load(); facts != nil {
+		return *facts
+	}
+	return nil
+}
+
+// Read collects the facts. It may block on disk I/O.
+func (r *Reader) Read() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	facts, ignored := readCustom(r.Dir)
+	if !slices.Equal(ignored, r.ignored) {
+		for _, why := range ignored {
+			r.Log.Warn("ignoring facts", "why", why)
+		}
+		r.ignored = ignored
+	}
+	release := kernelRelease()
+	facts[wire.FactKernel] = release
+	facts[wire.FactDistribution], facts[wire.FactDistributionVersion] = distribution()
+	facts[wire.FactRebootDue] = rebootDue(release)
+	facts[wire.FactHostname], _ = os.Hostname()
+	facts[wire.FactBootTime] = r.steadyBoot(bootTime())
+	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
+	r.last.Store(&facts)
+}
+
+// steadyBoot returns the boot time to report, or "" if it is unknown.
+func (r *Reader) steadyBoot(computed time.Time) string {
+	if computed.IsZero() {
+		return ""
+	}
+	if computed.Sub(r.boot).Abs() > bootJitter {
+		r.boot = computed.Round(0) // without its monotonic reading, so that the comparison sees a step of the clock
+	}
+	return r.boot.UTC().Format(time.RFC3339)
+}
+
+func kernelRelease() string {
+	var name unix.Utsname
+	if unix.Uname(&name) != nil {
+		return ""
+	}
+	return strings.TrimSpace(unix.ByteSliceToString(name.Release[:]))
+}

@@ -1,0 +1,105 @@
+package facts
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func write(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestBadLinesAndFilesHideNoOtherFact(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"10-app":  "\ufeff# from Windows\r\napp = 1.2, beta\r\nsite=old\r\ngone=1",
+		"20-site": "hunter2\nkernel=9.9\nsite=new\ngone=\nbell=\a\nlong=" + strings.Repeat("x", wire.MaxFactValue+1),
+		"30-huge": strings.Repeat("a=b\n", maxFileSize),
+		".hidden": "site=hidden",
+		"90-old~": "site=backup",
+	} {
+		write(t, filepath.Join(dir, name), text)
+	}
+	if err := syscall.Mkfifo(filepath.Join(dir, "40-pipe"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got, ignored := readCustom(dir)
+	if want := map[string]string{"app": "1.2, beta", "site": "new"}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	log := strings.Join(ignored, "\n")
+	if len(ignored) != 3 || !strings.Contains(log, "line 1 is not K=V") || strings.Contains(log, "hunter2") {
+		t.Errorf("ignored:\n%s", log)
+	}
+}
+
+func TestFactsBeyondLimitAreIgnored(t *testing.T) {
+	var text strings.Builder
+	for i := range wire.MaxCustomFacts + 1 {
+		fmt.Fprintf(&text, "k%d=v\n", i)
+	}
+	got := map[string]string{}
+	err := addFacts(got, text.String()+"k0=changed")
+	if err == nil || len(got) != wire.MaxCustomFacts || got["k0"] != "changed" {
+		t.Error(err, got)
+	}
+}
+
+func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
+	var log strings.Builder
+	r := &Reader{Dir: t.TempDir(), Log: hclog.New(&hclog.LoggerOptions{Output: &log})}
+	write(t, filepath.Join(r.Dir, "app"), "app=1\nbad")
+	r.Read()
+	first := r.Last()
+	r.Read()
+	if !maps.Equal(first, r.Last()) || first["app"] != "1" || first[wire.FactKernel] == "" || first[wire.FactBootTime] == "" {
+		t.Errorf("first %v, then %v", first, r.Last())
+	}
+	if strings.Count(log.String(), "ignoring facts") != 1 {
+		t.Error(log.String())
+	}
+}
+
+func TestBootTimeFollowsOnlyStepsOfClock(t *testing.T) {
+	var r Reader
+	boot := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	for _, step := range []struct {
+		off  time.Duration
+		want string
+	}{{0, "03:04:05"}, {time.Second, "03:04:05"}, {-time.Second, "03:04:05"}, {time.Hour, "04:04:05"}} {
+		if got := r.steadyBoot(boot.Add(step.off)); got != "2030-01-02T"+step.want+"Z" {
+			t.Errorf("at %s: got %s, want %s", step.off, got, step.want)
+		}
+	}
+}
+
+func FuzzAddFacts(f *testing.F) {
+	f.Add("a=b\r\n# c\nkernel=1\n=x\nd=\x1b[2J\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		got := map[string]string{}
+		_ = addFacts(got, text) // the good lines count even if there is a bad one
+		for key, value := range got {
+			if wire.CheckName(key) != nil || wire.IsBuiltInFact(key) || value == "" || utf8.RuneCountInString(value) > wire.MaxFactValue ||
+				strings.ContainsAny(value, "\x1b\r\n") || len(got) > wire.MaxCustomFacts {
+				t.Errorf("kept %q=%q", key, value)
+			}
+		}
+	})
+}

@@ -1,0 +1,53 @@
+package e2e
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
+	t.Parallel()
+	w := newWorld(t)
+	shop, office := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "h2"})
+	w.install(shop, "dana", "shop")
+	w.install(office, "dana", "office")
+	w.must("fleet", "label", "shop", "kind=kiosk")
+	prints := func(pattern string, args ...string) {
+		t.Helper()
+		w.poll("fleet "+strings.Join(args, " "), func() error {
+			if r := w.run("fleet", args...); r.exit != 0 || !regexp.MustCompile(pattern).MatchString(r.out) {
+				return fmt.Errorf("want %s, got %s", pattern, r)
+			}
+			return nil
+		})
+	}
+	kernel := regexp.QuoteMeta(strings.TrimSpace(w.sh(shop, "dana", "uname -r")))
+
+	w.sh(shop, "root", "touch /run/reboot-required")
+	w.must("fleet", "run", "shop", "--", "sh", "-c", `printf 'app=2.1, beta\ngateway=192.0.2.7\nkernel=1\nkind=server\n' >"$FLEET_FACTS/app"`)
+	prints(`(?s)facts: +app=2.1, beta\n.*distribution=debian\n.*gateway=\[address\]\n.*kernel=`+kernel+`\n.*reboot_due=yes\n`, "show", "shop")
+	prints(`^NAME +FACT.APP +LABEL.KIND\noffice +- +-\nshop +2.1, beta +kiosk\n$`, "ls", "-o", "name,fact.app,label.kind")
+	prints(`^NAME\nshop\n$`, "ls", "-o", "name", "--fact", "app=2.1, beta", "--fact", "reboot_due!=no")
+	prints(`^$`, "ls", "-l", "kind=server")
+	prints(`^office ansible_host=m_\w+\nshop ansible_host=m_\w+\n\n\[kind_kiosk\]\nshop\n$`, "ls", "-o", "ansible")
+
+	r := w.run("fleet", "run", "--fact", "reboot_due=yes", "--", "touch", "chosen")
+	if r.exit != 0 || !strings.Contains(r.String(), "the machines chose themselves") {
+		t.Error(r)
+	}
+	w.sh(shop, "dana", "test -e chosen")
+	w.sh(office, "dana", "test ! -e chosen")
+
+	w.must("fleet", "stop", "office")
+	w.must("fleet", "wait", "office", "--for", "absent", "--timeout", "2m")
+	prints(`^FACT.KERNEL +MACHINES +PRESENT\n`+kernel+` +2 +1\n$`, "ls", "--count-by", "fact.kernel")
+	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
+
+	w.fails(2, `no column "kernel"`, "ls", "-o", "name,kernel")
+	w.fails(2, "--fact is empty", "stop", "--fact", "")
+	w.fails(2, "not a condition", "ls", "--fact", "kernel")
+}
