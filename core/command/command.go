@@ -238,6 +238,19 @@ func TerminalWidth(stream any) int {
 	return 0
 }
 
+// TerminalHeight returns the number of lines of a terminal. It returns 0 if the stream is no terminal of this process.
+func TerminalHeight(stream *Text) int {
+	file, isFile := stream.Raw().(interface{ Fd() uintptr })
+	if !isFile {
+		return 0
+	}
+	_, lines, err := term.GetSize(int(file.Fd()))
+	if err != nil {
+		return 0
+	}
+	return lines
+}
+
 // Context returns the context with which the command runs.
 func (c *Call) Context() context.Context {
 	if c.ctx == nil {

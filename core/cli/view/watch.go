@@ -3,6 +3,7 @@ package view
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -51,9 +52,26 @@ func Redraw(c *command.Call, g *Grid) error {
 	s := ScreenOf(c)
 	s.W = &b
 	b.WriteString("\x1b[H\x1b[2J")
-	if err := g.Write(s); err != nil {
+	if err := writeTop(s, *g, command.TerminalHeight(c.Stdout)); err != nil {
 		return err
 	}
 	_, err := c.Stdout.Raw().Write(b.Bytes())
+	return err
+}
+
+// writeTop writes as many rows as fit on a screen with this height, because the header and the first rows would scroll
+// away. A height of 0 means no limit.
+func writeTop(s Screen, g Grid, height int) error {
+	const otherLines = 3 // the header, the count of the other rows, and the line of the cursor
+	shown := height - otherLines
+	if shown < 1 || len(g.Rows) <= shown+1 {
+		return g.Write(s)
+	}
+	more := len(g.Rows) - shown
+	g.Rows = g.Rows[:shown]
+	if err := g.Write(s); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(s.W, "and %d more\n", more)
 	return err
 }
