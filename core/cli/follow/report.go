@@ -293,7 +293,7 @@ func (r *report) printSummary(c *command.Call) {
 		retriable = retriable || o.ID != "" && o.Failed()
 		switch result := r.results[m.ID]; {
 		case result.Status == wire.StatusWaiting:
-			waiting = append(waiting, r.label(m.Machine)+" "+strings.TrimPrefix(view.OrderState(o), wire.OrderWaiting+" "))
+			waiting = append(waiting, r.label(m.Machine)+" "+whyOpen(o))
 		case !result.OK && result.Status == "":
 			failed = append(failed, r.label(m.Machine))
 		}
@@ -317,6 +317,15 @@ func (r *report) printSummary(c *command.Call) {
 	if retriable && len(r.members) > 1 {
 		c.Notef("to try again: fleet order retry %s", command.Quote(r.batch))
 	}
+}
+
+// whyOpen says in parentheses why an order has not ended, so that it can follow a name in a list.
+func whyOpen(o wire.OrderRecord) string {
+	state := view.OrderState(o)
+	if reasons, found := strings.CutPrefix(state, wire.OrderWaiting+" "); found {
+		return reasons
+	}
+	return "(" + state + ")"
 }
 
 func (r *report) counts() string {

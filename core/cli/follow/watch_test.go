@@ -199,7 +199,7 @@ func TestWatchLeavesStalledOrders(t *testing.T) {
 		f.after(time.Minute, func() { f.end(0, 0) })
 		r := f.watch(t.Context(), false)
 		if r.exit != fault.NotYet || r.took < time.Minute || strings.Count(r.errOut, "m0: waiting for an earlier order") != 1 ||
-			!strings.Contains(r.errOut, "still waiting: m1 (absent), m2 (disk_floor), m3 (not_before), m4 (batch_paused), m5 running, machine silent\n") {
+			!strings.Contains(r.errOut, "still waiting: m1 (absent), m2 (disk_floor), m3 (not_before), m4 (batch_paused), m5 (running, machine silent)\n") {
 			t.Errorf("%+v", r)
 		}
 	})
