@@ -53,7 +53,7 @@ type Order struct {
 	Replaces string `json:"replaces,omitempty"`
 	Alone    bool   `json:"alone,omitempty"` // run exclusively: wait until the machine is idle, then block other sessions and orders
 
-	// Released agents refuse an order with one of the next four fields: see NeedsBatches.
+	// Released agents refuse an order with one of the next five fields: see NeedsBatches.
 
 	// Script is the content of a script. The machine runs it with its #! line, or else with sh. Argv[0] is then only
 	// the script's name, and Argv[1:] are its arguments.
@@ -64,6 +64,8 @@ type Order struct {
 	// returns true.
 	Repair    bool       `json:"repair,omitempty"`
 	NotBefore HashedTime `json:"not_before,omitzero"` // the machine does not start the order before this time
+	// Depot, if set, gets a copy of the output. A failed upload does not change the order's result.
+	Depot *OrderDepot `json:"depot,omitempty"`
 
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
@@ -159,6 +161,8 @@ func (o *Order) Check() error {
 		return errOrderWindow
 	case o.Repair && (o.Alone || o.InTurn):
 		return errOrderRepair
+	case o.Depot != nil && !o.Depot.valid():
+		return errOrder
 	}
 	for _, a := range o.Argv {
 		if strings.ContainsRune(string(a), 0) {
@@ -178,7 +182,7 @@ func (o *Order) Check() error {
 
 // NeedsBatches reports whether only an agent with FeatureBatches understands the order.
 func (o *Order) NeedsBatches() bool {
-	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero()
+	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero() || o.Depot != nil
 }
 
 // NewOrderID returns a new random ID for an order.

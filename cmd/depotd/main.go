@@ -1,0 +1,14 @@
+// Command depotd is the built-in depot. fleet depot serve starts it.
+package main
+
+import (
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/depotd"
+)
+
+// version is set by the build.
+var version = "dev"
+
+func main() { os.Exit(depotd.App(version).Main(os.Args, command.OS())) }

@@ -1,0 +1,36 @@
+// Package depot defines what people and machines store in a depot, and is the client of the built-in one. A depot is
+// storage that both reach by outbound HTTPS. The plane does not know that it exists.
+//
+// # Format
+//
+// Each order has a Slot on each of its machines. A slot holds streams, and a stream is a sequence of objects that are
+// numbered from 0. The name of an object is SLOT/STREAM.NUMBER. It has at most MaxObject bytes:
+//
+//	object = sealed || HMAC-SHA256(the slot's key, name || 0 || sealed)
+//	sealed = age(last || body), for the order's readers; "last" is one byte, and is 1 in the stream's last object
+//
+// This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
+// of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
+// also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
+// The stream Output has bodies of the type Part.
+//
+// # Invariants
+//
+//  1. The depot cannot read. It gets no private key, and every body is sealed before it leaves its writer.
+//  2. The depot cannot forge, alter or swap. age does not authenticate the sender, so each object has an HMAC. The
+//     slot's name and key derive from the machine's audience, which neither the depot nor the plane learns, and from
+//     the machine's ID, the order's ID and the order's expiry time. The expiry time separates two orders that have the
+//     same ID a month apart. A reader verifies the HMAC before it decrypts, so it parses nothing that the depot made up.
+//  3. Withholding shows. A reader takes the objects in sequence, and a stream is complete only with its last object.
+//  4. A number always stands for the same range of a stream. A writer records the range before the first attempt, so it
+//     does not matter whether the storage keeps the first copy of an object or the last.
+//  5. Reading needs only the name, which cannot be guessed. Everybody who has the machine's address can derive it, and
+//     needs no record of the submission.
+//  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH
+//     signature. A machine gets the token for its own slot, and cannot compute another one.
+//
+// A person who has a machine's address and also controls the depot can forge that machine's output.
+//
+// The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
+// and fleet-front link it.
+package depot

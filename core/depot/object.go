@@ -1,0 +1,151 @@
+package depot
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/secret"
+)
+
+const (
+	// MaxObject is the maximum size of an object, in bytes.
+	MaxObject = 8 << 20
+	// minCost is what an object costs at least, in bytes. It limits the number of objects in a slot.
+	minCost = 4 << 10
+)
+
+// Cost returns how many bytes of its slot's limit an object of this size uses.
+func Cost(size int64) int64 { return max(size, minCost) }
+
+// Slot is the place of one order of one machine.
+type Slot struct {
+	name string
+	key  secret.Text
+}
+
+// SlotOf returns the slot of an order. The arguments are the fields of wire.Order.
+func SlotOf(audience, machine, order string, expiresAt time.Time) Slot {
+	expires := strconv.FormatInt(expiresAt.Unix(), 10)
+	return Slot{
+		name: derive(audience, "depot name", machine, order, expires),
+		key:  secret.Of(derive(audience, "depot key", machine, order, expires)),
+	}
+}
+
+// derive returns the HMAC of the words in hexadecimal. No word contains a zero byte.
+func derive(key string, words ...string) string {
+	h := hmac.New(sha256.New, []byte(key))
+	io.WriteString(h, strings.Join(words, "\x00"))
+	return hex.EncodeToString(h.Sum(nil))
+}
+
+// Object identifies one object of a stream.
+type Object struct {
+	Slot   Slot
+	Stream string // lower-case letters
+	Number int
+}
+
+// Name returns the name under which a depot stores the object.
+func (o Object) Name() string { return fmt.Sprintf("%s/%s.%d", o.Slot.name, o.Stream, o.Number) }
+
+func (o Object) mac(sealed []byte) []byte {
+	h := hmac.New(sha256.New, []byte(o.Slot.key.Reveal()))
+	io.WriteString(h, o.Name()+"\x00")
+	h.Write(sealed)
+	return h.Sum(nil)
+}
+
+// Seal returns the object's bytes. The readers are public age keys. "last" ends the stream.
+func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
+	recipients := make([]age.Recipient, len(readers))
+	for i, reader := range readers {
+		recipient, err := age.ParseX25519Recipient(reader)
+		if err != nil {
+			return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
+		}
+		recipients[i] = recipient
+	}
+	flag := []byte{0}
+	if last {
+		flag[0] = 1
+	}
+	var out bytes.Buffer
+	out.Grow(len(body) + minCost)
+	w, err := age.Encrypt(&out, recipients...)
+	if err == nil {
+		_, err = io.Copy(w, io.MultiReader(bytes.NewReader(flag), bytes.NewReader(body)))
+	}
+	if err == nil {
+		err = w.Close()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
+	}
+	out.Write(o.mac(out.Bytes()))
+	return out.Bytes(), nil
+}
+
+// Errors that Object.Open returns.
+var (
+	ErrForged    = errors.New("the depot has returned something that the machine did not write for this order")
+	ErrNotReader = errors.New("the output is encrypted for another computer")
+	errDamaged   = errors.New("the machine has written an object that fleet cannot read")
+)
+
+// Open verifies and decrypts the object's bytes.
+func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) {
+	end := len(data) - sha256.Size
+	if end < 0 || len(data) > MaxObject || !hmac.Equal(data[end:], o.mac(data[:end])) {
+		return nil, false, ErrForged
+	}
+	r, err := age.Decrypt(bytes.NewReader(data[:end]), key.identity)
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
+		return nil, false, ErrNotReader
+	}
+	if err != nil {
+		return nil, false, errDamaged
+	}
+	plain, err := io.ReadAll(r)
+	if err != nil || len(plain) == 0 || plain[0] > 1 {
+		return nil, false, errDamaged
+	}
+	return plain[1:], plain[0] == 1, nil
+}
+
+// Key is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.
+type Key struct{ identity *age.X25519Identity }
+
+// NewKey generates a key.
+func NewKey() (*Key, error) {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, fmt.Errorf("cannot create a key for the depot: %w", err)
+	}
+	return &Key{identity}, nil
+}
+
+// ParseKey parses the result of Key.Secret.
+func ParseKey(s secret.Text) (*Key, error) {
+	identity, err := age.ParseX25519Identity(s.Reveal())
+	if err != nil {
+		return nil, errors.New("it is not an age key") // the text of err might contain the key
+	}
+	return &Key{identity}, nil
+}
+
+// Secret returns the private key, for storage in a private file.
+func (k *Key) Secret() secret.Text { return secret.Of(k.identity.String()) }
+
+// Reader returns the public key, for wire.OrderDepot.Readers.
+func (k *Key) Reader() string { return k.identity.Recipient().String() }

@@ -1,0 +1,77 @@
+package depot
+
+import (
+	"encoding/binary"
+	"math"
+)
+
+const (
+	// Output is the stream that has an order's standard output and standard error.
+	Output = "output"
+	// MaxPart is how many bytes of output a Part has at most. Such a part fits into an object even if each byte is a
+	// piece of its own.
+	MaxPart = 1 << 20
+	// OutputLimit is the limit of a slot that holds only output, in bytes. A machine keeps the last OutputReserve bytes
+	// of it free for the end of the output.
+	OutputLimit   = 64<<20 + OutputReserve
+	OutputReserve = 2 * MaxObject
+)
+
+// Part is a range of an order's output. Offsets count the bytes of both streams together, as they do in a session. The
+// output between the end of the previous part and Offset is not in the depot.
+type Part struct {
+	Offset int64
+	Pieces []Piece
+}
+
+// Piece is consecutive output of one stream.
+type Piece struct {
+	Stderr bool
+	Data   []byte
+}
+
+// Add appends a copy of the data.
+func (p *Part) Add(stderr bool, data []byte) {
+	if n := len(p.Pieces); n == 0 || p.Pieces[n-1].Stderr != stderr {
+		p.Pieces = append(p.Pieces, Piece{Stderr: stderr})
+	}
+	last := &p.Pieces[len(p.Pieces)-1]
+	last.Data = append(last.Data, data...)
+}
+
+// Body encodes the part. The offset is a varint. Each piece begins with a varint that is twice its length, plus 1 for
+// standard error.
+func (p *Part) Body() []byte {
+	body := binary.AppendUvarint(nil, uint64(p.Offset))
+	for _, piece := range p.Pieces {
+		head := uint64(len(piece.Data)) << 1
+		if piece.Stderr {
+			head |= 1
+		}
+		body = binary.AppendUvarint(body, head)
+		body = append(body, piece.Data...)
+	}
+	return body
+}
+
+// ParsePart decodes the result of Part.Body. The pieces point into the body.
+func ParsePart(body []byte) (Part, error) {
+	offset, n := binary.Uvarint(body)
+	if n <= 0 || offset > math.MaxInt64-MaxPart {
+		return Part{}, errDamaged
+	}
+	part := Part{Offset: int64(offset)}
+	room := uint64(MaxPart)
+	for rest := body[n:]; len(rest) > 0; {
+		head, n := binary.Uvarint(rest)
+		size := head >> 1
+		if n <= 0 || size == 0 || size > room || size > uint64(len(rest)-n) {
+			return Part{}, errDamaged
+		}
+		rest = rest[n:]
+		part.Pieces = append(part.Pieces, Piece{Stderr: head&1 == 1, Data: rest[:size]})
+		rest = rest[size:]
+		room -= size
+	}
+	return part, nil
+}

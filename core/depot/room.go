@@ -1,0 +1,83 @@
+package depot
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// The HTTP paths of the built-in depot. A refusal has a line of text as its body.
+const (
+	// PathRooms makes room (POST SignedRequest, answered with the room's text, see Room.Secret).
+	PathRooms = "/v1/rooms"
+	// PathObjects, followed by an object's name, stores the object (PUT, with a bearer token) or returns it (GET).
+	PathObjects = "/v1/objects/"
+)
+
+// RoomRequest is the text that a person signs, in wire.NamespaceRoom, to make room for one batch.
+type RoomRequest struct {
+	Pin        string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one
+	SignedAt   time.Time `json:"signed_at"`
+	Until      time.Time `json:"until"`
+	LimitBytes int64     `json:"limit_bytes"` // of each slot
+}
+
+// SignedRequest is a RoomRequest with its signature.
+type SignedRequest struct {
+	Text      json.RawMessage `json:"text"`
+	Signature string          `json:"signature"`
+}
+
+// Terms are what a room allows. They are the readable part of each of its tokens, so the depot stores nothing about a
+// room.
+type Terms struct {
+	Until      time.Time
+	LimitBytes int64
+	Signer     string // the fingerprint of the person's key
+}
+
+// Room is the right to write to slots on some terms. It stays on the person's computer.
+//
+// Its text is TERMS.KEY, where KEY is an HMAC of TERMS under the depot's secret. A token is TERMS.MAC, where MAC is an
+// HMAC of the slot's name under KEY.
+type Room struct{ text secret.Text }
+
+// NewRoom is called by the depot. Each call returns a different room.
+func NewRoom(depotSecret secret.Text, t Terms) Room {
+	terms := fmt.Sprintf("%d,%d,%s,%s", t.Until.Unix(), t.LimitBytes, t.Signer, rand.Text())
+	return roomOf(depotSecret, terms)
+}
+
+func roomOf(depotSecret secret.Text, terms string) Room {
+	return Room{secret.Of(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
+}
+
+// Secret returns the room's text.
+func (r Room) Secret() secret.Text { return r.text }
+
+// Token returns the right to write to one slot.
+func (r Room) Token(slot Slot) secret.Text { return r.token(slot.name) }
+
+func (r Room) token(slot string) secret.Text {
+	terms, key, _ := strings.Cut(r.text.Reveal(), ".")
+	return secret.Of(terms + "." + derive(key, "slot", slot))
+}
+
+// CheckToken is called by the depot. It returns the terms of a token if the token is for the slot with this name. The
+// terms may have expired.
+func CheckToken(depotSecret, token secret.Text, slot string) (t Terms, valid bool) {
+	terms, _, _ := strings.Cut(token.Reveal(), ".")
+	want := roomOf(depotSecret, terms).token(slot)
+	if !hmac.Equal([]byte(want.Reveal()), []byte(token.Reveal())) {
+		return Terms{}, false
+	}
+	var until int64
+	_, err := fmt.Sscan(strings.ReplaceAll(terms, ",", " "), &until, &t.LimitBytes, &t.Signer)
+	t.Until = time.Unix(until, 0)
+	return t, err == nil
+}

@@ -1,0 +1,45 @@
+// Package serveflag declares the command line that fleet depot serve and depotd serve share. It must not know how a
+// depot works, so that fleet does not link the server.
+package serveflag
+
+import (
+	"context"
+	"strconv"
+
+	"fleet.example/fleet/core/command"
+)
+
+// Options are the values of the flags.
+type Options struct {
+	Data, Listen, URL, Signers string
+	MaxGiB                     int64
+}
+
+// Args returns the arguments that give depotd the same options.
+func (o *Options) Args() []string {
+	return []string{"serve", "--data=" + o.Data, "--listen=" + o.Listen, "--url=" + o.URL, "--signers=" + o.Signers, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
+}
+
+// Command returns the command "serve", which calls run().
+func Command(run func(context.Context, *command.Call, *Options) error) *command.Command {
+	opts := new(Options)
+	return &command.Command{
+		Name:    "serve",
+		Summary: "run the built-in depot",
+		Help: `The depot is the program depotd, which is in the package fleet-plane. It shares nothing with the
+plane. At its first start, it creates its directory and its certificate. At each start, it prints
+the command with which people choose it.
+
+Only the keys in the file of signers can make room. The file has the format of authorized_keys,
+and a change takes effect at once. The depot removes objects when they expire.`,
+		Flags: command.Flags{
+			command.String(&opts.Data, "data", "", "keep the key and the objects in `DIR`"),
+			command.String(&opts.Listen, "listen", ":8444", "listen on `ADDR`"),
+			command.String(&opts.URL, "url", "", "people and machines reach the depot at `URL`"),
+			command.String(&opts.Signers, "signers", "", "let the SSH keys in `FILE` make room"),
+			command.Int(&opts.MaxGiB, "max-gib", 10, "store at most `N` GiB"),
+		},
+		NoConfig: true,
+		Run:      func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts) },
+	}
+}

@@ -1,0 +1,52 @@
+package depotd
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/serveflag"
+	"fleet.example/fleet/core/fault"
+)
+
+const maxGiB = 1 << 20
+
+// App describes the program depotd.
+func App(version string) *command.App {
+	return &command.App{
+		Name:     "depotd",
+		Summary:  "the built-in depot of fleet",
+		Version:  version,
+		Signals:  true,
+		Commands: []*command.Command{serveflag.Command(runServe)},
+	}
+}
+
+func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) error {
+	if opts.Data == "" || opts.URL == "" || opts.Signers == "" {
+		return fault.Usagef("a depot needs --data, --url and --signers")
+	}
+	if opts.MaxGiB < 1 || opts.MaxGiB > maxGiB {
+		return fault.Usagef("--max-gib must be from 1 to %d", maxGiB)
+	}
+	url, err := depot.ParseURL(opts.URL)
+	if err != nil {
+		return fault.Usagef("cannot use --url: %w", err)
+	}
+	log := slog.New(slog.NewTextHandler(c.Stderr.Raw(), nil))
+	server, err := Open(Config{Data: opts.Data, Signers: opts.Signers, LimitBytes: opts.MaxGiB << 30, Log: log, Now: time.Now})
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+	listener, err := net.Listen("tcp", opts.Listen)
+	if err != nil {
+		return err
+	}
+	c.Stdout.Printf("The depot listens on %s. To use it, run on your computer:\n", listener.Addr())
+	c.Stdout.Printf("  %s\n", command.Quote("fleet", "depot", "use", url, "--pin", server.Pin()))
+	return server.Serve(ctx, listener)
+}

@@ -1,0 +1,14 @@
+// Package depotd is the built-in depot: an HTTPS server that keeps sealed objects in a directory until they expire.
+// Package depot describes the objects, the rooms and the tokens.
+//
+// # Invariants
+//
+//   - Only a key in the file of signers makes room. The file is read for each write, so removing a key also ends the
+//     tokens that came from it.
+//   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.
+//   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
+//     it does not have, but no object is without an end or outside the limits.
+//   - An expired object is not returned, even if it is still on disk.
+//
+// The package must know nothing about the plane, machines or orders, and has no key that opens an object.
+package depotd

@@ -1,0 +1,156 @@
+package depotd
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	maxRoomLife    = 45 * 24 * time.Hour
+	maxRoomRequest = 16 << 10
+	// maxRequestAge is how far the time of a signature can be from the depot's clock.
+	maxRequestAge = time.Hour
+)
+
+// objectName matches depot.Object.Name. No name that it matches can leave the store's directory.
+var objectName = regexp.MustCompile(`^([0-9a-f]{64})/([a-z]{1,16}\.(?:0|[1-9][0-9]{0,8}))$`)
+
+// refusal is an error that the client gets to see.
+type refusal struct {
+	status int
+	text   string
+}
+
+func (r refusal) Error() string { return r.text }
+
+var errNoObject = refusal{http.StatusNotFound, "no such object"}
+
+func (s *Server) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))               // a signer
+	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject)) // the holder of the slot's token
+	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject)) // everybody who knows the name
+	return mux
+}
+
+func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		err := serve(w, r)
+		if err == nil {
+			return
+		}
+		answer, refused := errors.AsType[refusal](err)
+		if !refused {
+			s.log.Warn("cannot answer a request", "method", r.Method, "error", err)
+			answer = refusal{http.StatusInternalServerError, "the request has failed; see the depot's log"}
+		}
+		http.Error(w, answer.text, answer.status)
+	}
+}
+
+func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
+	var signed depot.SignedRequest
+	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
+		return refusal{http.StatusBadRequest, "the request is not valid"}
+	}
+	signers, err := artifact.LoadSigners(s.signers)
+	if err != nil {
+		return err
+	}
+	signer, err := signers.VerifyIn(wire.NamespaceRoom, signed.Text, []byte(signed.Signature))
+	if errors.Is(err, artifact.ErrUntrusted) {
+		return refusal{http.StatusForbidden, "your SSH key is not in its file of signers"}
+	}
+	var request depot.RoomRequest
+	if err != nil || json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
+		return refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
+	}
+	now := s.now()
+	switch {
+	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
+		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
+	case !request.Until.After(now) || request.Until.Sub(now) > maxRoomLife || request.LimitBytes <= 0:
+		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
+	case s.store.used.Load()+depot.MaxObject > s.store.limit:
+		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
+	}
+	s.log.Info("made room", "signer", signer, "until", request.Until)
+	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: request.Until, LimitBytes: request.LimitBytes, Signer: signer})
+	io.WriteString(w, room.Secret().Reveal())
+	return nil
+}
+
+func (s *Server) putObject(_ http.ResponseWriter, r *http.Request) error {
+	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	if name == nil {
+		return errNoObject
+	}
+	terms, err := s.authorize(r, name[1])
+	if err != nil {
+		return err
+	}
+	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
+		return refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
+	}
+	err = s.store.put(name[1], name[2], terms, r.Body, r.ContentLength)
+	switch {
+	case errors.Is(err, errSlotFull):
+		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
+	case errors.Is(err, errDepotFull), wire.DiskFull(err):
+		s.log.Warn("cannot store an object", "error", err)
+		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
+	}
+	return err
+}
+
+// authorize returns the terms on which a request may write to a slot.
+func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
+	token := secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	terms, valid := depot.CheckToken(s.identity.secret, token, slot)
+	if !valid {
+		return terms, refusal{http.StatusForbidden, "the token is not valid for this object"}
+	}
+	if !s.now().Before(terms.Until) {
+		return terms, refusal{http.StatusGone, "the room has expired"}
+	}
+	signers, err := artifact.LoadSigners(s.signers)
+	if err != nil {
+		return terms, err
+	}
+	if !slices.ContainsFunc(signers, func(k ssh.PublicKey) bool { return ssh.FingerprintSHA256(k) == terms.Signer }) {
+		return terms, refusal{http.StatusForbidden, "the key that made the room is not in its file of signers"}
+	}
+	return terms, nil
+}
+
+func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
+	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	if name == nil {
+		return errNoObject
+	}
+	file, err := s.store.open(name[1], name[2], s.now())
+	if errors.Is(err, fs.ErrNotExist) {
+		return errNoObject
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	http.ServeContent(w, r, "", time.Time{}, file)
+	return nil
+}

@@ -1,0 +1,143 @@
+package depotd
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/filelock"
+)
+
+const (
+	sweepEvery     = 10 * time.Minute
+	maxConnections = 4096
+)
+
+// Config describes a depot.
+type Config struct {
+	Data       string // the directory, which Open creates
+	Signers    string // a file with public keys, as in authorized_keys
+	LimitBytes int64  // of all objects together
+	Log        *slog.Logger
+	Now        func() time.Time
+}
+
+// Server is a depot with its directory. The caller must close it.
+type Server struct {
+	signers  string
+	log      *slog.Logger
+	now      func() time.Time
+	lock     *os.File
+	identity identity
+	store    *store
+}
+
+// Open locks the depot's directory, and creates what is missing in it.
+func Open(c Config) (*Server, error) {
+	if _, err := artifact.LoadSigners(c.Signers); err != nil {
+		return nil, err
+	}
+	lock, err := lockDirectory(c.Data)
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{signers: c.Signers, log: c.Log, now: c.Now, lock: lock}
+	s.identity, err = loadIdentity(c.Data)
+	if err == nil {
+		s.store, err = openStore(c.Data, c.LimitBytes)
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func lockDirectory(dir string) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	// The store empties a subdirectory at each start, so it must not adopt a directory that has another purpose.
+	path := filepath.Join(dir, "depot.lock")
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	foreign := func(e os.DirEntry) bool { return e.Name() != "lost+found" && e.Name() != identityFile }
+	if _, err := os.Lstat(path); err != nil && slices.ContainsFunc(entries, foreign) {
+		return nil, fmt.Errorf("%s is neither empty nor the directory of a depot", dir)
+	}
+	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	err = filelock.Wait(context.Background(), lock, time.Second, 50*time.Millisecond)
+	if errors.Is(err, filelock.ErrHeld) {
+		err = fmt.Errorf("another depot uses %s", dir)
+	}
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return lock, nil
+}
+
+// Close releases the directory.
+func (s *Server) Close() { s.lock.Close() }
+
+// Pin returns the pin of the depot's certificate.
+func (s *Server) Pin() string { return depot.PinOf(s.identity.certificate.Leaf) }
+
+// Serve answers requests and removes expired objects until the context ends. It cuts off the transfers in progress,
+// because clients repeat them.
+func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
+	server := &http.Server{
+		Handler:           s.routes(),
+		ReadHeaderTimeout: 10 * time.Second,
+		ReadTimeout:       depot.TransferWithin,
+		WriteTimeout:      depot.TransferWithin,
+		IdleTimeout:       70 * time.Second,
+		MaxHeaderBytes:    8 << 10,
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // strangers cause failed handshakes
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var sweeping sync.WaitGroup
+	defer sweeping.Wait()
+	defer cancel()
+	sweeping.Go(func() {
+		s.sweepUntilDone(ctx)
+		server.Close()
+	})
+	config := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{s.identity.certificate}}
+	err := server.Serve(tls.NewListener(netutil.LimitListener(listener, maxConnections), config))
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+func (s *Server) sweepUntilDone(ctx context.Context) {
+	for {
+		if err := s.store.sweep(s.now()); err != nil {
+			s.log.Warn("cannot remove expired objects", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(sweepEvery):
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package depotd
+
+import (
+	"encoding/json"
+	"errors"
+	"hash/maphash"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/durable"
+)
+
+// store keeps each slot in DIR/slots/NAME, and unfinished uploads in DIR/incoming. It is safe for concurrent use.
+type store struct {
+	slots, incoming string
+	limit           int64
+	used            atomic.Int64 // by all slots, and by the uploads in progress
+
+	seed  maphash.Seed
+	locks [64]sync.Mutex // a slot's lock guards its directory
+}
+
+// recordFile is the name of a slot's record. The name of an object contains a dot.
+const recordFile = "record"
+
+type slotRecord struct {
+	Until     time.Time `json:"until"`
+	UsedBytes int64     `json:"used_bytes"`
+}
+
+var (
+	errDepotFull = errors.New("the depot is full")
+	errSlotFull  = errors.New("the order has used all of its room")
+)
+
+func openStore(dir string, limit int64) (*store, error) {
+	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
+	if err := os.RemoveAll(s.incoming); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.MkdirAll(s.slots, 0o700), os.Mkdir(s.incoming, 0o700)); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(s.slots)
+	for _, e := range entries {
+		record, _ := s.record(e.Name()) // sweep reports the error
+		s.used.Add(record.UsedBytes)
+	}
+	return s, err
+}
+
+func (s *store) lock(slot string) (unlock func()) {
+	mu := &s.locks[maphash.String(s.seed, slot)%uint64(len(s.locks))]
+	mu.Lock()
+	return mu.Unlock
+}
+
+// record returns the zero value for a slot that does not exist.
+func (s *store) record(slot string) (r slotRecord, err error) {
+	err = durable.ReadJSON(filepath.Join(s.slots, slot, recordFile), &r)
+	return r, err
+}
+
+// open returns an object, or an error that wraps fs.ErrNotExist.
+func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
+	record, err := s.record(slot)
+	if err != nil {
+		return nil, err
+	}
+	if !now.Before(record.Until) {
+		return nil, fs.ErrNotExist
+	}
+	return os.Open(filepath.Join(s.slots, slot, object))
+}
+
+// put stores an object of exactly "size" bytes, unless it exists.
+func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
+	cost := depot.Cost(size)
+	defer s.used.Add(-cost)
+	if s.used.Add(cost) > s.limit {
+		return errDepotFull
+	}
+	file, err := os.CreateTemp(s.incoming, "")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if _, err := io.CopyN(file, body, size); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	return s.commit(slot, object, terms, file.Name(), cost)
+}
+
+// commit moves a complete upload into its slot.
+func (s *store) commit(slot, object string, terms depot.Terms, upload string, cost int64) error {
+	defer s.lock(slot)()
+	dir := filepath.Join(s.slots, slot)
+	if _, err := os.Lstat(filepath.Join(dir, object)); err == nil {
+		return durable.SyncDir(dir) // the first attempt may have failed at this step
+	}
+	record, err := s.record(slot)
+	if err != nil {
+		return err
+	}
+	record.UsedBytes += cost
+	if record.UsedBytes > terms.LimitBytes {
+		return errSlotFull
+	}
+	if record.Until.IsZero() {
+		record.Until = terms.Until
+		if err := errors.Join(os.MkdirAll(dir, 0o700), durable.SyncDir(s.slots)); err != nil {
+			return err
+		}
+	}
+	text, err := json.Marshal(record)
+	if err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(dir, recordFile), text, 0o600); err != nil {
+		return err
+	}
+	s.used.Add(cost)
+	if err := os.Rename(upload, filepath.Join(dir, object)); err != nil {
+		return err
+	}
+	return durable.SyncDir(dir)
+}
+
+// sweep removes the slots that have expired. It continues after a failure, and returns the last error.
+func (s *store) sweep(now time.Time) error {
+	entries, last := os.ReadDir(s.slots)
+	for _, e := range entries {
+		if err := s.removeExpired(e.Name(), now); err != nil {
+			last = err
+		}
+	}
+	return last
+}
+
+func (s *store) removeExpired(slot string, now time.Time) error {
+	defer s.lock(slot)()
+	record, err := s.record(slot)
+	if err != nil || now.Before(record.Until) {
+		return err
+	}
+	if err := os.RemoveAll(filepath.Join(s.slots, slot)); err != nil {
+		return err
+	}
+	s.used.Add(-record.UsedBytes)
+	return nil
+}
