@@ -29,9 +29,9 @@ help: ## list the targets
 
 build: $(SIGN_KEY) ## build the programs for this machine into bin/
 	@mkdir -p $(BIN) .cache/new
-	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/fleet-front ./cmd/planed ./cmd/fleet-plugins
+	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/fleet-front ./cmd/planed ./cmd/depotd ./cmd/fleet-plugins
 	$(GO) build -tags $(TAGS) -trimpath -buildvcs=false -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"' -o .cache/new/ ./cmd/fleet-host
-	@mv -f .cache/new/fleet-* .cache/new/planed $(BIN)/
+	@mv -f .cache/new/fleet-* .cache/new/planed .cache/new/depotd $(BIN)/
 	@mv -f .cache/new/fleet $(BIN)/
 	$(BIN)/fleet-plugins lock $(BIN)
 

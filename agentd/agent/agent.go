@@ -53,6 +53,7 @@ import (
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/agentd/token"
+	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/filelock"
@@ -109,6 +110,7 @@ type Agent struct {
 	sessions    *session.Manager
 	workspaces  *workspace.Manager
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	uploads     *upload.Uploader
 	tokens      *token.Set
 	groups      *login.Groups
 	exiting     sync.Once // makes AwaitsGroups trigger the exit only once
@@ -185,6 +187,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.serve(rctx) })
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx) })
+	wg.Go(func() { a.uploads.Run(rctx) })
 	defer func() {
 		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
 		cancel()
@@ -374,6 +377,8 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
+	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Log: a.Log}
+	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()

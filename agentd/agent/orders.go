@@ -30,7 +30,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if j == nil {
 		return
 	}
-	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
+	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
@@ -156,8 +156,9 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 	return r.PickUp(ctx, id)
 }
 
-// orderEnded tells the runner that the session of an order has ended. It does not block.
+// orderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
 func (a *Agent) orderEnded() {
+	a.uploads.Changed()
 	if r := a.orders.Load(); r != nil {
 		r.SessionEnded()
 	}

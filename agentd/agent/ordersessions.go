@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shutdown"
+	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/wire"
 )
@@ -18,6 +19,7 @@ import (
 type orderSessions struct {
 	sessions   *session.Manager
 	workspaces *workspace.Manager
+	uploads    *upload.Uploader
 	data       string // the data directory
 }
 
@@ -61,8 +63,12 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		Timeout: timeout,
 		Alone:   o.Alone,
 		Repair:  o.Repair,
+		Upload:  upload.TicketFor(o),
 		Begin:   begin,
 	})
+	if o.Depot != nil {
+		s.uploads.Changed()
+	}
 	return notStarted(err)
 }
 

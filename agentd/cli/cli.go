@@ -29,7 +29,7 @@ func App(version string) *command.App {
 		Flags: new(globalOptions).flags(),
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
-			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(),
+			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(), outputCommand(),
 			updateCommand(), uninstallCommand(), versionCommand(version), overseeCommand(), finishUninstallCommand(),
 		},
 	}

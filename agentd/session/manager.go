@@ -111,6 +111,8 @@ type record struct {
 	AcceptsHandover bool      `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
 	Order           string    `json:"order,omitempty"` // the ID of the order that started the session
 	Alone           bool      `json:"alone,omitempty"` // see Order.Alone
+
+	upload []byte // see Order.Upload
 }
 
 // Manager's methods return these errors, possibly wrapped. The API maps them to error codes.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/agentd/spool"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -23,6 +25,8 @@ type Order struct {
 	// Script, if it is not empty, is run with its #! line, or else with sh. The request's Argv then holds the script's
 	// name and its arguments. The script is stored in the session's directory until the session ends.
 	Script []byte
+	// Upload, if it is not empty, is stored as shim.UploadFile before the command starts.
+	Upload []byte
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error
@@ -108,4 +112,45 @@ func (m *Manager) Idle() bool {
 	starting := len(m.starting)
 	m.mu.Unlock()
 	return starting == 0 && m.Running() == 0
+}
+
+// Uploads returns the directories of the sessions that have a shim.UploadFile, by their IDs.
+func (m *Manager) Uploads() map[string]string {
+	ids, err := m.ids()
+	if err != nil {
+		m.Log.Warn("cannot find the output that waits for an upload", "error", err)
+	}
+	dirs := map[string]string{}
+	for _, id := range ids {
+		if dir := m.dirOf(id); !m.isStarting(id) && shim.Marked(dir, shim.UploadFile) {
+			dirs[id] = dir
+		}
+	}
+	return dirs
+}
+
+// Finished reports whether a session's output is complete.
+func (m *Manager) Finished(id string) bool {
+	state := m.Outcome(id).State
+	return state == wire.SessionExited || state == wire.SessionGone
+}
+
+// OrderOutput returns the output of the latest session that has run an order with this ID, or ErrNotFound. It only
+// reads files, so it works beside a running agentd.
+func (m *Manager) OrderOutput(order string) (*spool.Stored, error) {
+	ids, err := m.ids()
+	if err != nil {
+		return nil, err
+	}
+	var latest *record
+	for _, id := range ids {
+		r, err := m.load(id)
+		if err == nil && r.Order == order && (latest == nil || r.StartedAt.After(latest.StartedAt.Time)) {
+			latest = r
+		}
+	}
+	if latest == nil || order == "" {
+		return nil, ErrNotFound
+	}
+	return spool.Open(filepath.Join(m.dirOf(latest.ID), shim.SpoolDir))
 }

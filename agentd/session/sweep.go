@@ -18,7 +18,7 @@ const keepShare = 4
 
 // Sweep deletes ended sessions, the oldest first, until the limits on number, age and size are met. The
 // size limit is lower if the file system is nearly full. A session is never deleted while its session host
-// may be alive.
+// may be alive. For a session whose output has yet to reach a depot, age does not count, and the number is higher.
 func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
 
 // freeBytes returns how many bytes the account can still write, or -1 if that is unknown.
@@ -95,7 +95,8 @@ func (m *Manager) sweep(now time.Time, free int64) {
 			fits = i < keepEnded && reserved <= reserveBytes
 		}
 		last := i == 0 && (age < freshAge || free < 0 || free >= minFree)
-		if age < keepAge && (fits || last) {
+		awaitsUpload := i < keepFresh && size <= bound && !m.inReserve(m.dirOf(e.id)) && shim.Marked(m.dirOf(e.id), shim.UploadFile)
+		if age < keepAge && (fits || last) || awaitsUpload {
 			continue
 		}
 		if err := m.remove(e.id); err != nil {

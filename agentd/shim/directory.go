@@ -24,6 +24,7 @@ const (
 	LockFile   = "lock"
 	ExitFile   = "exit"
 	SpoolDir   = "spool"
+	UploadFile = "upload"   // exists while the output has yet to reach a depot; only agentd reads it
 	StderrFile = "shim.err" // output of a panic in the session host
 )
 

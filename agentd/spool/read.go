@@ -11,13 +11,14 @@ import (
 	"strings"
 )
 
-// Stored gives read access to a spool after the process that wrote it has exited.
+// Stored gives read access to the output that a spool had when it was opened.
 type Stored struct {
 	dir  string
 	segs []segment
 }
 
-// Open opens the spool in dir for reading. The writer must have exited. A partial last record is ignored.
+// Open opens the spool in dir for reading. A partial last record is ignored. If the writer still runs, it can
+// delete old output, and a cursor then returns an error.
 func Open(dir string) (*Stored, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -14,7 +14,7 @@
 // of the last segment. The one exception is a disk that cannot be written: see memory.go.
 //
 // Records are not synced to disk. The spool has to survive the end of any process, but not a
-// power failure, which ends the session anyway.
+// power failure, which ends the session anyway. The session host of an order syncs them at its end.
 //
 // The package knows nothing about sockets, clients or processes.
 package spool

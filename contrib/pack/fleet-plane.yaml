@@ -17,6 +17,8 @@ contents:
   - {src: share/fleet, dst: /usr/share/fleet, type: tree}
   - {src: bin/planed, dst: /usr/bin/planed}
   - {src: lib/systemd/system/planed.service, dst: /usr/lib/systemd/system/planed.service}
+  - {src: bin/depotd, dst: /usr/bin/depotd}
+  - {src: lib/systemd/system/depotd.service, dst: /usr/lib/systemd/system/depotd.service}
 scripts:
   postinstall: scripts/postinstall.sh
   preremove: scripts/preremove.sh

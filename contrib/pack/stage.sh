@@ -4,7 +4,7 @@
 #
 #   contrib/pack/stage.sh fleet|fleet-plane BIN DIR
 #
-# PLATFORMS names the artifacts. PREFIX is the prefix that the plane's unit names (default /usr).
+# PLATFORMS names the artifacts. PREFIX is the prefix that the units name (default /usr).
 set -eu
 umask 022
 package=$1 bin=$2 dir=$3
@@ -39,10 +39,12 @@ fleet)
   ;;
 fleet-plane)
   program=planed
-  put 755 bin "$bin/planed"
+  put 755 bin "$bin/planed" "$bin/depotd"
   mkdir -p "$dir/lib/systemd/system"
-  PLANED=${PREFIX:-/usr}/bin/planed awk '$1 == "ExecStart=/usr/bin/planed" { $1 = "ExecStart=\"" ENVIRON["PLANED"] "\"" } 1' \
-    "$source/contrib/units/planed.service" >"$dir/lib/systemd/system/planed.service"
+  for daemon in planed depotd; do
+    DAEMON=${PREFIX:-/usr}/bin/$daemon awk '$1 ~ /^ExecStart=/ { $1 = "ExecStart=\"" ENVIRON["DAEMON"] "\"" } 1' \
+      "$source/contrib/units/$daemon.service" >"$dir/lib/systemd/system/$daemon.service"
+  done
   put 644 share/fleet "$source/contrib/prometheus/fleet.rules.yml"
   put 644 share/fleet "$source/contrib/prometheus/fleet.dashboard.json"
   put 755 share/fleet/notify "$source"/contrib/notify/*.sh

@@ -141,3 +141,9 @@ func (f *follower) withoutQueries(data []byte) []byte {
 	}
 	return out
 }
+
+// QueryFilter strips terminal queries from stored output that does not come through Attach. The zero value is ready.
+type QueryFilter struct{ replay replay }
+
+// Strip returns the data without the queries. It holds back a sequence that is not complete yet.
+func (q *QueryFilter) Strip(data []byte) []byte { return q.replay.filter(data) }

@@ -63,8 +63,9 @@ const (
 
 // Errors that a Client returns.
 var (
-	ErrMissing = errors.New("the depot does not have the object")
-	ErrPin     = errors.New("its certificate does not match the pin")
+	ErrMissing     = errors.New("the depot does not have the object")
+	ErrUnreachable = errors.New("cannot reach the depot")
+	ErrPin         = errors.New("its certificate does not match the pin")
 )
 
 // Refusal is an answer of the depot with another status than 200.
@@ -106,12 +107,15 @@ func NewClient(place Place, via proxy.Setting, proxyRoots string) *Client {
 	return &Client{place, via.Apply(transport, proxyRoots)}
 }
 
+// Place returns the place of the depot.
+func (c *Client) Place() Place { return c.place }
+
 // Close closes the idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
 // Reach returns an error unless the depot answers and has the right certificate.
 func (c *Client) Reach(ctx context.Context) error {
-	_, err := c.Get(ctx, Object{Slot: SlotOf("", "", "", time.Time{}), Stream: Output})
+	_, err := c.Get(ctx, Object{Slot: RandomSlot(), Stream: Output})
 	if errors.Is(err, ErrMissing) {
 		return nil
 	}
@@ -199,5 +203,5 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	case !errors.Is(err, ErrPin):
 		err = errors.New(printable.Line(err.Error()))
 	}
-	return fmt.Errorf("cannot reach the depot %s: %w", c.place.URL, err)
+	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.place.URL, err)
 }

@@ -3,6 +3,7 @@ package depot
 import (
 	"bytes"
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -41,6 +42,9 @@ func SlotOf(audience, machine, order string, expiresAt time.Time) Slot {
 		key:  secret.Of(derive(audience, "depot key", machine, order, expires)),
 	}
 }
+
+// RandomSlot returns a slot that belongs to no order.
+func RandomSlot() Slot { return SlotOf(rand.Text(), "", "", time.Time{}) }
 
 // derive returns the HMAC of the words in hexadecimal. No word contains a zero byte.
 func derive(key string, words ...string) string {

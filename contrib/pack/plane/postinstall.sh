@@ -14,6 +14,7 @@ for dir in /var/lib/fleet /var/log/fleet; do
 done
 if [ -d /run/systemd/system ]; then
   { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
+  systemctl try-restart depotd.service || echo "cannot restart the depot; see journalctl -u depotd" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then
   echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/install.md"

@@ -86,6 +86,7 @@ var rules = []rule{
 	{from: []string{"contrib/vendorplugin"}, may: []string{"plugins/sdk", "plugins/proto", "contrib/vendorplugin"}, why: "the vendor template uses only what vendors can use"},
 	{from: []string{"agentd"}, may: []string{"agentd", "core", "plugins/sdk"}, why: "agentd and planed share only the wire types"},
 	{from: []string{"planed"}, may: []string{"planed", "core"}, why: "agentd and planed share only the wire types"},
+	{from: []string{"depotd"}, may: []string{"core"}, why: "the depot shares nothing with the plane or the agent"},
 	{from: []string{"core"}, may: []string{"core", "plugins/sdk", "plugins/firstparty", "transports/direct"}, why: "core is below agentd and planed, and starts plugins as programs"},
 	{from: []string{"plugins"}, may: []string{"plugins", "transports"}, why: "our plugins use only what vendors can use"},
 	{from: []string{"transports"}, may: []string{"transports", "plugins/sdk"}, why: "our plugins use only what vendors can use"},
@@ -190,7 +191,8 @@ var lean = []struct {
 	{"cmd/fleet-front", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "golang.org/x/crypto/ssh", "github.com/hashicorp/go-plugin"}, "fleet-front starts with nearly every call"},
 	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin"}, "agentd always runs on the machine"},
 	{"cmd/agentd-shim", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "net/http", "crypto/tls"}, "agentd-shim runs for every session"},
-	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd"}, "planed has no plugins"},
+	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd", module + "core/depot"}, "planed has no plugins, and does not know of depots"},
+	{"cmd/depotd", []string{"google.golang.org/grpc", "go.etcd.io/bbolt", module + "planed", module + "agentd"}, "depotd is a small program of its own"},
 }
 
 func TestSmallBinariesStayLean(t *testing.T) {

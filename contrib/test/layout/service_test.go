@@ -7,20 +7,26 @@ import (
 	"testing"
 )
 
-// TestPlaneServiceIsHardened checks the exposure level that systemd-analyze reports for
-// planed.service. The level shows how much an attacker who controls planed can do on its host:
+// TestServicesAreHardened checks the exposure level that systemd-analyze reports for
+// the units. The level shows how much an attacker who controls the program can do on its host:
 // from 0 (nothing) to 10 (everything).
-func TestPlaneServiceIsHardened(t *testing.T) {
+func TestServicesAreHardened(t *testing.T) {
+	for _, unit := range []string{"planed.service", "depotd.service"} {
+		t.Run(unit, func(t *testing.T) { checkHardened(t, unit) })
+	}
+}
+
+func checkHardened(t *testing.T, unit string) {
 	const most = 2.0
 	if out, err := exec.Command("systemd-analyze", "security", "--help").CombinedOutput(); err != nil || !regexp.MustCompile(`--offline`).Match(out) {
 		t.Skip("systemd-analyze 250 or newer is not installed")
 	}
-	out, err := exec.Command("systemd-analyze", "security", "--offline=yes", "--no-pager", "../../units/planed.service").CombinedOutput()
-	found := regexp.MustCompile(`Overall exposure level for planed.service: ([0-9.]+)`).FindSubmatch(out)
+	out, err := exec.Command("systemd-analyze", "security", "--offline=yes", "--no-pager", "../../units/"+unit).CombinedOutput()
+	found := regexp.MustCompile(`Overall exposure level for \S+: ([0-9.]+)`).FindSubmatch(out)
 	if err != nil || found == nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	if score, err := strconv.ParseFloat(string(found[1]), 64); err != nil || score > most {
-		t.Errorf("the exposure of planed.service is %s, and at most %.1f is allowed:\n%s", found[1], most, out)
+		t.Errorf("the exposure of %s is %s, and at most %.1f is allowed:\n%s", unit, found[1], most, out)
 	}
 }

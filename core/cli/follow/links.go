@@ -32,7 +32,7 @@ const (
 	reconnectWithin = 15 * time.Second
 )
 
-// Links is the Source for machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
+// Links gets output from the machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
 // tries each machine only until a connection fails. The caller must close it.
 type Links struct {
 	via        reach.Reach
@@ -56,7 +56,7 @@ func (l *Links) Close() {
 	}
 }
 
-// Reaches implements Source.
+// Reaches implements Waker.
 func (l *Links) Reaches(m fanout.Machine) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,18 +148,18 @@ func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Sessio
 	return list.Sessions[i], nil
 }
 
-// Print implements Source.
-func (l *Links) Print(ctx context.Context, one *fanout.One, order string) error {
+// print writes the output of an order, and returns the offset up to which it has written.
+func (l *Links) print(ctx context.Context, one *fanout.One, order string) (at int64, err error) {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer release()
 	session, err := Session(ctx, agent, order)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	exit, _, err := agent.Attach(ctx, session.ID, 0, agentclient.Attachment{
+	exit, at, err := agent.Attach(ctx, session.ID, 0, agentclient.Attachment{
 		Machine:        command.Quote(one.Label()),
 		Stdout:         one.Out,
 		Stderr:         one.Err,
@@ -173,5 +173,5 @@ func (l *Links) Print(ctx context.Context, one *fanout.One, order string) error 
 	if err == nil && exit.Error != "" {
 		one.Notef("fleet: %s", exit.Error)
 	}
-	return err
+	return at, err
 }

@@ -19,7 +19,8 @@ type report struct {
 	*console
 	batch    string
 	prefixed bool
-	detached bool // the orders were only submitted
+	detached bool   // the orders were only submitted
+	advice   string // ends the note about output that stays on a machine
 	members  []Member
 	namesake map[string]int // how many members have each name
 
@@ -46,6 +47,9 @@ func newReport(w *Watch, members []Member) *report {
 		orders:   map[string]wire.OrderRecord{},
 		output:   map[string][2]*collected{},
 		said:     map[string]bool{},
+	}
+	if w.SuggestDepot {
+		r.advice = "; " + DepotAdvice
 	}
 	for _, m := range members {
 		r.namesake[m.Name]++
@@ -112,9 +116,9 @@ func (r *report) outputStays(m Member) {
 	switch {
 	case !r.first("output stays"):
 	case len(r.members) == 1:
-		r.notes().Notef("fleet: the output stays on %s, because SSH does not reach it", m.Label())
+		r.notes().Notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), r.advice)
 	default:
-		r.notes().Notef("fleet: the output stays on the machines that SSH does not reach, such as %s", r.label(m.Machine))
+		r.notes().Notef("fleet: the output stays on the machines that SSH does not reach, such as %s%s", r.label(m.Machine), r.advice)
 	}
 }
 

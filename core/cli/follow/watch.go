@@ -48,6 +48,8 @@ type Watch struct {
 	// Source and Waker can be nil. Without a Source, no output is printed.
 	Source Source
 	Waker  Waker
+	// SuggestDepot makes the note about output that stays on a machine say how to get a depot.
+	SuggestDepot bool
 }
 
 const (

@@ -50,6 +50,7 @@ func ownCommands(b Build, via reach.Reach) []*command.Command {
 		artifactCommand(b),
 		command.CompletionCommand(""),
 		denyCommand(b),
+		depotCommand(b),
 		installCommand(b),
 		loginCommand(b),
 		pluginCommand(b),

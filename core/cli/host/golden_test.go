@@ -11,6 +11,7 @@ func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"artifact-built":  builtDoc{Schema: schemaBuilt},
 		"artifact-bundle": bundleDoc{Schema: schemaBundle},
+		"depot":           depotDoc{Schema: schemaDepot},
 		"link":            linkDoc{Schema: wire.SchemaLink},
 		"trust":           trustDoc{Schema: wire.SchemaTrust},
 	})

@@ -23,6 +23,7 @@ type orderer struct {
 	env       *env
 	submitter submit.Submitter
 	key       orderKey
+	depot     *follow.Depot   // nil if the person has not chosen one
 	links     []operator.Link // nil until findMachine has read them
 }
 
@@ -33,11 +34,14 @@ func newOrderer(e *env, via reach.Reach, signKey string) (*orderer, error) {
 	}
 	o := &orderer{Finder: finder, env: e, key: orderKey{env: e, plane: finder.Plane, file: signKey}}
 	o.submitter = submit.Submitter{Call: e.call, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
+	o.submitter.Depot = ordercmd.OpenDepot(e.call)
+	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
 	return o, nil
 }
 
 func (o *orderer) close() {
 	o.key.close()
+	o.submitter.Depot.Close()
 	o.Client.Close()
 }
 
@@ -110,6 +114,9 @@ func (o *orderer) submitBatch(ctx context.Context, request submit.Request) ([]fo
 	known := 0
 	for _, e := range plan.Entries {
 		members = append(members, follow.Member{Machine: e.Machine, Order: e.Order, Err: e.Err})
+		if o.depot != nil {
+			o.depot.Skip[e.ID] = !e.Uploads()
+		}
 		if e.Known && e.Err == nil {
 			known++
 		}
@@ -130,7 +137,8 @@ func (o *orderer) follow(ctx context.Context, batch string, members []follow.Mem
 	}
 	links := follow.NewLinks(o.submitter.Via)
 	defer links.Close()
-	watch.Source = links
+	watch.Source = follow.Outputs{Links: links, Depot: o.depot}
+	watch.SuggestDepot = o.depot == nil
 	watch.Waker = links
 	return watch.Run(ctx, members)
 }

@@ -32,9 +32,10 @@ to be online. The orders are one batch. A machine runs them one after another, i
 of their submission. It starts CMD without a shell. With --script, it runs the file with its #!
 line, or else with sh. The script and the input of -i can have 256 KiB together.
 
-fleet waits for the machines that are present, and prints the output of those that your SSH
-reaches. The orders of absent, blocked and silent machines stay at the plane. An interrupt ends
-only the waiting. fleet order wait, show, cancel and retry take the ID of the batch.
+fleet waits for the machines that are present, and prints their output. It gets the output over
+SSH, or else from a depot (fleet help depot). The orders of absent, blocked and silent machines
+stay at the plane. An interrupt ends only the waiting. fleet order wait, show, cancel and retry
+take the ID of the batch.
 
 The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
 --parallel, --max-failed N starts on N machines, and allows one more for each success. An absent

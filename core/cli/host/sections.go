@@ -17,7 +17,7 @@ var sections = []struct {
 		"overview", "ls", "show", "wait", "host", "rename", "label", "rotate", "drill", "transfer", "delete",
 		"proxy", "ssh-config",
 	}},
-	{"Work for offline or unreachable machines", []string{"run", "order", "signers"}},
+	{"Work for offline or unreachable machines", []string{"run", "order", "depot", "signers"}},
 	{"Reaching machines", []string{
 		"exec", "shell", "rsh", "sessions", "attach", "kill", "logs", "cp", "file", "forward", "workspace",
 		"stop", "start", "restart", "drain", "undrain", "probe",

@@ -19,14 +19,15 @@ import (
 
 func orderOutputCommand(via reach.Reach) *command.Command {
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
-		Help: `The output stays on the machine, so fleet connects to the machine over SSH. If the command
-still runs, fleet follows its output until the end. An interrupt ends only this command.
+		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
+the command still runs, fleet follows its output until the end. An interrupt ends only this
+command.
 
 For a batch, each line starts with the name of its machine. fleet skips the orders that have
 not started. The exit code is 3 if it cannot get the output of some machines.
 
-With MACHINE/ID, fleet does not need the plane. The machine keeps the output as long as that
-of other sessions: see fleet help attach.`,
+With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
+that of other sessions: see fleet help attach.`,
 		Run: func(ctx context.Context, c *command.Call) error { return runOrderOutput(ctx, c, via) }}
 }
 
@@ -35,8 +36,10 @@ func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach) error
 	if err != nil {
 		return err
 	}
+	r := outputReader{via: via, depot: OpenDepot(c)}
+	defer r.depot.Close()
 	if ref.machine != "" {
-		return outputOnMachine(ctx, c, via, ref)
+		return r.onMachine(ctx, c, ref)
 	}
 	finder, err := Connect(c)
 	if err != nil {
@@ -48,39 +51,54 @@ func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach) error
 		return err
 	}
 	if !found.Single() {
-		return batchOutput(ctx, c, via, finder, found)
+		return r.ofBatch(ctx, c, finder, found)
 	}
 	o := found.Orders[0]
 	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
 		return noOutput(o)
 	}
+	if tried, err := r.withDepot(ctx, c, finder, o); tried {
+		return err
+	}
 	m, err := via.Find(ctx, c, o.Machine)
 	if err != nil {
 		return err
 	}
-	err = orderOutput(ctx, c, via, m, o.ID)
+	err = r.overSSH(ctx, c, m, o.ID)
 	if errors.Is(err, follow.ErrNoSession) {
 		return noOutput(o)
 	}
 	return err
 }
 
-// askWithin is how long outputOnMachine waits for the plane before it goes on without it.
+// askWithin is how long onMachine waits for the plane before it goes on without it.
 const askWithin = 2 * time.Second
 
-// outputOnMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
+// onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
-func outputOnMachine(ctx context.Context, c *command.Call, via reach.Reach, ref reference) error {
-	m, err := via.Find(ctx, c, ref.machine)
+func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref reference) error {
+	m, err := r.via.Find(ctx, c, ref.machine)
 	if err != nil {
 		return err
 	}
 	ref.machine = m.ID
-	o, planeErr := askBriefly(ctx, c, ref)
-	if planeErr != nil {
+	var o wire.OrderRecord
+	finder, planeErr := Connect(c)
+	if planeErr == nil {
+		defer finder.Client.Close()
+		o, planeErr = askBriefly(ctx, finder, ref)
+	}
+	switch {
+	case planeErr == nil:
+		if tried, err := r.withDepot(ctx, c, finder, o); tried {
+			return err
+		}
+	case m.Link == nil && r.depot != nil:
+		return planeErr // fleet finds output in the depot only with the plane's record
+	default:
 		o.ID = latestSubmitted(c, ref)
 	}
-	err = orderOutput(ctx, c, via, m, o.ID)
+	err = r.overSSH(ctx, c, m, o.ID)
 	switch {
 	case !errors.Is(err, follow.ErrNoSession):
 		return err
@@ -90,12 +108,7 @@ func outputOnMachine(ctx context.Context, c *command.Call, via reach.Reach, ref 
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.id)
 }
 
-func askBriefly(ctx context.Context, c *command.Call, ref reference) (wire.OrderRecord, error) {
-	finder, err := Connect(c)
-	if err != nil {
-		return wire.OrderRecord{}, err
-	}
-	defer finder.Client.Close()
+func askBriefly(ctx context.Context, finder *Finder, ref reference) (wire.OrderRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	return finder.onMachine(ctx, ref)
@@ -117,15 +130,16 @@ func latestSubmitted(c *command.Call, ref reference) string {
 	return id
 }
 
-func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, m fanout.Machine, id string) error {
-	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Machine, id string) error {
+	one := fanout.Alone(c, m)
+	agent, err := r.via.AgentOf(ctx, one)
 	if err != nil {
-		return err
+		return r.explain(err, one, id)
 	}
 	defer agent.Close()
 	session, err := follow.Session(ctx, agent, id)
 	if err != nil {
-		return err
+		return r.explain(err, one, id)
 	}
 	err = attach.Follow(ctx, agent, session.ID)
 	if errors.As(err, new(*command.Exit)) {
@@ -134,7 +148,7 @@ func orderOutput(ctx context.Context, c *command.Call, via reach.Reach, m fanout
 	return err
 }
 
-func batchOutput(ctx context.Context, c *command.Call, via reach.Reach, finder *Finder, found *Found) error {
+func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *Finder, found *Found) error {
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
 	switch skipped := len(found.Orders) - len(started); {
 	case len(started) > 0 && skipped > 0:
@@ -153,10 +167,11 @@ func batchOutput(ctx context.Context, c *command.Call, via reach.Reach, finder *
 	for _, o := range started {
 		ids[o.Machine] = o.ID
 	}
-	links := follow.NewLinks(via)
-	defer links.Close()
+	outputs := r.outputs(finder)
+	defer outputs.Links.Close()
 	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-		return fanout.Outcome{Printed: true}, links.Print(ctx, one, ids[one.ID])
+		err := outputs.Print(ctx, one, ids[one.ID])
+		return fanout.Outcome{Printed: true}, r.explain(err, one, ids[one.ID])
 	}
 	return fanout.Spec{Streams: true, Counts: "reading the output"}.List().Each(ctx, c, machines, printOne, nil)
 }

@@ -23,7 +23,8 @@ type Submitter struct {
 	Plane  *operator.Plane
 	Client *planeclient.Client
 	Key    Key
-	Via    reach.Reach // fetches missing addresses
+	Depot  *operator.Depot // nil if the person has not chosen one
+	Via    reach.Reach     // fetches missing addresses
 }
 
 // Request describes one round of a batch.

@@ -9,6 +9,7 @@
 //     lies, a machine refuses its order, or gets a form of it that does the same.
 //   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
 //     afterwards, because a refused ID may belong to another command.
+//   - An order for an older agent has no depot. A depot that fails costs the other orders only their upload.
 //
 // The package must not link SSH, and must not know how a command line looks or how results are shown.
 package submit

@@ -38,11 +38,9 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 	var together, alone []*Entry
 	for _, e := range entries {
 		e.order = orderFor(e, p.request.Round, now)
-		text, err := e.order.Text()
-		if err != nil {
+		if err := e.order.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
-		e.signed.text = text
 		if e.older {
 			alone = append(alone, e)
 		} else {
@@ -53,6 +51,15 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 	touch, err := s.Key.NeedsTouch()
 	if err != nil {
 		return err
+	}
+	p.addDepot(ctx, together)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if e.signed.text, err = e.order.Text(); err != nil {
+			return fault.Usagef("%w", err)
+		}
 	}
 	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
 		s.Call.Notef("fleet: this takes %d touches of your security key, because an older agent or plane needs a signature for each order", touches)

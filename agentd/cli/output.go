@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+func outputCommand() *command.Command {
+	return &command.Command{
+		Name:    "output",
+		Args:    "ORDER",
+		Summary: "print the output that this machine has of an order",
+		Help:    "agentd need not run. For an order that still runs, the command prints the output so far.",
+		Min:     1,
+		Max:     1,
+		Run:     inDirs(runOutput),
+	}
+}
+
+func runOutput(_ context.Context, c *command.Call, d place.Dirs) error {
+	sessions := &session.Manager{Dir: filepath.Join(d.Data, place.SessionsDir), Run: d.Runtime, Log: hclog.NewNullLogger()}
+	stored, err := sessions.OrderOutput(c.Arg(0))
+	if errors.Is(err, session.ErrNotFound) {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no output for the order %s", c.Arg(0))
+	}
+	if err != nil {
+		return err
+	}
+	cursor := stored.Cursor(0)
+	defer cursor.Close()
+	for {
+		chunk, ok, err := cursor.Next(spool.MaxRecord)
+		switch {
+		case err != nil || !ok:
+			return err
+		case chunk.Data == nil:
+			c.Notef("agentd: %d bytes of output are missing, because the machine has deleted them", chunk.To-chunk.Offset)
+		case chunk.Stream == spool.Stderr:
+			_, err = c.Stderr.Raw().Write(chunk.Data)
+		default:
+			_, err = c.Stdout.Raw().Write(chunk.Data)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/backoff"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/wire"
+)
+
+// Storage is a connection to a depot. Its method is safe for concurrent use.
+type Storage interface {
+	Get(ctx context.Context, o depot.Object) ([]byte, error)
+}
+
+// Depot reads the output that machines have uploaded. It is safe for concurrent use.
+type Depot struct {
+	Storage Storage
+	Key     *depot.Key
+	Plane   Plane
+	// Address returns the address of a machine that this computer has recorded.
+	Address func(machine string) (operator.Address, error)
+	// Skip has the IDs of the machines that are known to upload nothing.
+	Skip map[string]bool
+}
+
+// NewDepot returns the reader for a depot, or nil if d is nil.
+func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
+	if d == nil {
+		return nil
+	}
+	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Skip: map[string]bool{}}
+}
+
+const (
+	// uploadWithin is how long fleet waits for an object that is due: the first one of an order that has started, and
+	// the next one of an order that has ended.
+	uploadWithin = 15 * time.Second
+	// settledAfter is the time after an order's end from which fleet does not wait for an upload at all.
+	settledAfter = 2 * time.Minute
+	// recordEvery is how often fleet asks the plane about an order while no output arrives.
+	recordEvery = 3 * time.Second
+)
+
+// ErrNotUploaded means that the depot lacks all or the rest of an order's output.
+var ErrNotUploaded = errors.New("it may be on its way, or it stays on the machine")
+
+// address returns the zero value if the depot cannot have output of the machine. d may be nil.
+func (d *Depot) address(machine string) order.Address {
+	if d == nil || d.Skip[machine] {
+		return order.Address{}
+	}
+	known, _ := d.Address(machine)
+	address, _ := order.ParseAddress(known.Value)
+	return address
+}
+
+// Reaches reports whether the depot may have output of the machine. d may be nil.
+func (d *Depot) Reaches(m fanout.Machine) bool { return d.address(m.ID).Audience != "" }
+
+// download is the state of one stream that is being read.
+type download struct {
+	*Depot
+	record wire.OrderRecord
+	asked  time.Time // when the plane was last asked for the record
+	next   depot.Object
+}
+
+func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*download, error) {
+	record, err := d.Plane.Order(ctx, machine, id)
+	if err != nil {
+		return nil, err
+	}
+	// Only the expiry time comes from the plane. With a false one, the slot is empty.
+	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
+	return &download{Depot: d, record: record, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}, nil
+}
+
+// print writes the output from an offset on, until the command ends.
+func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64) error {
+	stream, err := d.begin(ctx, one.ID, id, depot.Output)
+	if err != nil {
+		return err
+	}
+	out := newOutputWriter(one, at)
+	for {
+		body, last, err := stream.read(ctx)
+		if err != nil {
+			return err
+		}
+		part, err := depot.ParsePart(body)
+		if err != nil {
+			return err
+		}
+		if err := out.write(part); err != nil || last {
+			return err
+		}
+	}
+}
+
+// read waits for the next object.
+func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
+	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
+	deadline := time.Now().Add(uploadWithin)
+	for {
+		data, err := d.Storage.Get(ctx, d.next)
+		if err == nil {
+			body, last, err = d.next.Open(d.Key, data)
+			d.next.Number++
+			return body, last, err
+		}
+		missing := errors.Is(err, depot.ErrMissing)
+		if missing && d.next.Number > 0 && d.runs(ctx) {
+			deadline = time.Now().Add(uploadWithin)
+		}
+		settled := d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter
+		switch {
+		case ctx.Err() != nil:
+			return nil, false, ctx.Err()
+		case !errors.Is(err, depot.ErrPin) && !settled && time.Now().Before(deadline):
+		case !missing:
+			return nil, false, err
+		case d.next.Number == 0:
+			return nil, false, fmt.Errorf("the depot does not have it: %w", ErrNotUploaded)
+		default:
+			return nil, false, fmt.Errorf("the depot does not have the rest: %w", ErrNotUploaded)
+		}
+		if err := pauses.Wait(ctx); err != nil {
+			return nil, false, err
+		}
+	}
+}
+
+// runs reports whether the order is still at work, as far as the plane has said.
+func (d *download) runs(ctx context.Context) bool {
+	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordEvery {
+		if record, err := d.Plane.Order(ctx, d.record.Machine, d.record.ID); err == nil {
+			d.record = record
+		}
+		d.asked = time.Now()
+	}
+	return !wire.OrderEnded(d.record.State) && !d.record.Silent
+}

@@ -1,0 +1,140 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+// shelf is a depot and a plane for one order that has two objects of output.
+type shelf struct {
+	Plane
+	t        *testing.T
+	key      *depot.Key
+	audience string
+	record   wire.OrderRecord
+	objects  map[int][]byte
+	lateBy   time.Duration // the order runs for this long, and its second object comes at the end
+	began    time.Time
+}
+
+func newShelf(t *testing.T) *shelf {
+	key, err := depot.NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &shelf{t: t, key: key, audience: strings.Repeat("ab", 32), began: time.Now()}
+	s.record = wire.OrderRecord{Machine: "m", ID: "o", State: wire.OrderDone, ExpiresAt: wire.Time{Time: time.Unix(1000, 0)}}
+	s.objects = map[int][]byte{0: s.seal(s.slot(), 0, 0, "one "), 1: s.seal(s.slot(), 1, 4, "two")}
+	return s
+}
+
+func (s *shelf) slot() depot.Slot { return depot.SlotOf(s.audience, "m", "o", time.Unix(1000, 0)) }
+
+func (s *shelf) seal(slot depot.Slot, number int, offset int64, text string) []byte {
+	part := depot.Part{Offset: offset}
+	part.Add(false, []byte(text))
+	data, err := depot.Object{Slot: slot, Stream: depot.Output, Number: number}.Seal([]string{s.key.Reader()}, part.Body(), number == 1)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return data
+}
+
+func (s *shelf) Get(_ context.Context, o depot.Object) ([]byte, error) {
+	if s.objects[o.Number] == nil || o.Number > 0 && time.Since(s.began) < s.lateBy {
+		return nil, depot.ErrMissing
+	}
+	return s.objects[o.Number], nil
+}
+
+func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error) {
+	record := s.record
+	if time.Since(s.began) < s.lateBy {
+		record.State = wire.OrderRunning
+	}
+	return record, nil
+}
+
+func (s *shelf) print(from int64) (printed string, err error) {
+	var out strings.Builder
+	address := func(string) (operator.Address, error) {
+		return operator.Address{Value: s.audience + "." + s.key.Reader()}, nil
+	}
+	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
+	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out)}
+	err = d.print(s.t.Context(), fanout.Alone(call, fanout.Machine{ID: "m"}), "o", from)
+	return out.String(), err
+}
+
+func TestHostileDepotCanOnlyWithhold(t *testing.T) {
+	replaceSecond := func(audience, machine, order string, expires int64) func(*shelf) {
+		return func(s *shelf) {
+			slot := depot.SlotOf(strings.Repeat(audience, 32), machine, order, time.Unix(expires, 0))
+			s.objects[1] = s.seal(slot, 1, 4, "evil")
+		}
+	}
+	for name, c := range map[string]struct {
+		change  func(*shelf)
+		printed string
+		err     error
+	}{
+		"honest":                {func(*shelf) {}, "one two", nil},
+		"flips a bit":           {func(s *shelf) { s.objects[1][100] ^= 1 }, "one ", depot.ErrForged},
+		"cuts an object":        {func(s *shelf) { s.objects[1] = s.objects[1][:10] }, "one ", depot.ErrForged},
+		"skips an object":       {func(s *shelf) { s.objects[0] = s.objects[1] }, "", depot.ErrForged},
+		"repeats an object":     {func(s *shelf) { s.objects[1] = s.objects[0] }, "one ", depot.ErrForged},
+		"seals for the reader":  {replaceSecond("cd", "m", "o", 1000), "one ", depot.ErrForged},
+		"swaps machines":        {replaceSecond("ab", "other", "o", 1000), "one ", depot.ErrForged},
+		"swaps orders":          {replaceSecond("ab", "m", "other", 1000), "one ", depot.ErrForged},
+		"replays an earlier ID": {replaceSecond("ab", "m", "o", 500), "one ", depot.ErrForged},
+		"withholds the end":     {func(s *shelf) { delete(s.objects, 1) }, "one ", ErrNotUploaded},
+		"withholds everything":  {func(s *shelf) { clear(s.objects) }, "", ErrNotUploaded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newShelf(t)
+				c.change(s)
+				if printed, err := s.print(0); printed != c.printed || !errors.Is(err, c.err) {
+					t.Errorf("want %q, %v; got %q, %v", c.printed, c.err, printed, err)
+				}
+			})
+		})
+	}
+}
+
+func TestDepotFollowsQuietOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShelf(t)
+		s.lateBy = 10 * time.Minute
+		if printed, err := s.print(0); printed != "one two" || err != nil {
+			t.Errorf("got %q, %v", printed, err)
+		}
+	})
+}
+
+func TestDepotContinuesAtOffsetAndNamesGap(t *testing.T) {
+	s := newShelf(t)
+	s.objects[1] = s.seal(s.slot(), 1, 10, "end")
+	printed, err := s.print(2)
+	if !strings.HasPrefix(printed, "e fleet: 6 bytes of output are missing") || !strings.HasSuffix(printed, "\nend") || err != nil {
+		t.Errorf("got %q, %v", printed, err)
+	}
+}
+
+func TestOutputForAnotherComputerIsNamed(t *testing.T) {
+	s := newShelf(t)
+	s.key = newShelf(t).key
+	if _, err := s.print(0); !errors.Is(err, depot.ErrNotReader) {
+		t.Errorf("got %v", err)
+	}
+}

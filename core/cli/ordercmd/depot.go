@@ -1,0 +1,76 @@
+package ordercmd
+
+import (
+	"context"
+	"errors"
+
+	"fleet.example/fleet/core/cli/follow"
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+// OpenDepot returns the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func OpenDepot(c *command.Call) *operator.Depot {
+	d, err := operator.DirsOf(c.Getenv).OpenDepot()
+	if err != nil {
+		c.Notef("fleet: cannot use the depot: %s", err)
+	}
+	return d
+}
+
+// outputReader gets output for fleet order output.
+type outputReader struct {
+	via   reach.Reach
+	depot *operator.Depot // nil if the person has not chosen one
+}
+
+func (r outputReader) outputs(finder *Finder) follow.Outputs {
+	return follow.Outputs{Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder.Client, finder.Plane)}
+}
+
+// withDepot prints the output of one order over SSH or from the depot. It does nothing, and reports so, if the depot
+// cannot have the output.
+func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *Finder, o wire.OrderRecord) (tried bool, err error) {
+	if r.depot == nil {
+		return false, nil
+	}
+	machines, err := finder.Machines([]wire.OrderRecord{o})
+	if err != nil {
+		return true, err
+	}
+	outputs := r.outputs(finder)
+	defer outputs.Links.Close()
+	if !outputs.Depot.Reaches(machines[0]) {
+		return false, nil
+	}
+	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+		return true, noOutput(o)
+	}
+	one := fanout.Alone(c, machines[0])
+	return true, r.explain(outputs.Print(ctx, one, o.ID), one, o.ID)
+}
+
+// explain adds to an error what the person can do to get the output.
+func (r outputReader) explain(err error, one *fanout.One, order string) error {
+	switch f := fault.Of(err); {
+	case err == nil:
+		return nil
+	case errors.Is(err, follow.ErrNotUploaded):
+		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
+		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
+			WithHint("the machine keeps trying until a week after the order's expiry time\nto get the output that stays on it: %s", again)
+	case errors.Is(err, depot.ErrUnreachable):
+		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
+	case r.depot != nil || f.Code != "no_destination" && f.Exit != fault.Unreachable:
+		return err
+	case f.Hint == "":
+		return f.WithHint("%s", follow.DepotAdvice)
+	default:
+		return f.WithHint("%s\n%s", f.Hint, follow.DepotAdvice)
+	}
+}

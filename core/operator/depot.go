@@ -1,0 +1,113 @@
+package operator
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/secret"
+)
+
+// Files in the state directory. They belong to the computer and not to a plane, because no plane knows of a depot.
+const (
+	depotFile    = "depot.json"
+	depotKeyFile = "depot-key"
+)
+
+func (d Dirs) stateFile(name string) (string, error) {
+	dir, err := d.State()
+	return filepath.Join(dir, name), err
+}
+
+// Depot returns the depot that the person has chosen, or nil.
+func (d Dirs) Depot() (*depot.Place, error) {
+	path, err := d.stateFile(depotFile)
+	if errors.Is(err, errNoState) {
+		return nil, nil
+	}
+	var place *depot.Place
+	if err == nil {
+		err = durable.ReadJSON(path, &place)
+	}
+	return place, err
+}
+
+// KeepDepot stores the choice of a depot.
+func (d Dirs) KeepDepot(place depot.Place) error {
+	path, err := d.stateFile(depotFile)
+	if err != nil {
+		return err
+	}
+	return writeJSON(path, place)
+}
+
+// ForgetDepot removes the choice. The key stays, so that earlier output is readable if the depot is chosen again.
+func (d Dirs) ForgetDepot() error {
+	path, err := d.stateFile(depotFile)
+	if err != nil {
+		return err
+	}
+	return durable.Remove(path)
+}
+
+// DepotKey returns the key that opens this computer's output in a depot. It creates the key if there is none.
+func (d Dirs) DepotKey() (*depot.Key, error) {
+	path, err := d.stateFile(depotKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	if !Exists(path) {
+		key, err := depot.NewKey()
+		if err != nil {
+			return nil, err
+		}
+		err = durable.CreateFile(path, []byte(key.Secret().Reveal()+"\n"), 0o600)
+		if err != nil && !errors.Is(err, fs.ErrExist) { // another process may be quicker
+			return nil, fmt.Errorf("cannot write state: %w", err)
+		}
+	}
+	text, err := ReadSecret(path)
+	if err != nil {
+		return nil, err
+	}
+	key, err := depot.ParseKey(secret.Of(string(text)))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
+	}
+	return key, nil
+}
+
+// Depot is a connection to the chosen depot. The caller must close it.
+type Depot struct {
+	*depot.Client
+	Key *depot.Key
+}
+
+// OpenDepot returns nil if the person has not chosen a depot. It does not connect yet.
+func (d Dirs) OpenDepot() (*Depot, error) {
+	place, err := d.Depot()
+	if place == nil || err != nil {
+		return nil, err
+	}
+	return d.DepotAt(*place)
+}
+
+// DepotAt is like OpenDepot for a depot that may not be the chosen one.
+func (d Dirs) DepotAt(place depot.Place) (*Depot, error) {
+	key, err := d.DepotKey()
+	if err != nil {
+		return nil, err
+	}
+	return &Depot{depot.NewClient(place, proxy.FromEnv(d.Getenv), ""), key}, nil
+}
+
+// Close closes the idle connections. d may be nil.
+func (d *Depot) Close() {
+	if d != nil {
+		d.Client.Close()
+	}
+}
