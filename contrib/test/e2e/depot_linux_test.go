@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/wire"
 )
 
 // startDepot runs fleet depot serve. It returns the arguments of the command that the depot prints.
@@ -93,6 +95,29 @@ func (w *world) followsThroughDepot(h *lab.Host) {
 	}
 }
 
+// startsDepotUnit follows the guide's steps for the service on a host.
+func (w *world) startsDepotUnit(h *lab.Host) {
+	w.t.Helper()
+	for _, file := range []string{w.bin + "/depotd", "../../units/depotd.service", w.lab.KeyPath() + ".pub"} {
+		if err := h.Put("dana", file, filepath.Base(file), 0o755); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	w.sh(h, "root", `set -e; cd ~dana
+install depotd /usr/bin/
+install -m 644 depotd.service /etc/systemd/system/
+mkdir -m 755 /etc/fleet-depot
+echo URL=https://depot.example.org:8444 >/etc/fleet-depot/settings
+install -m 644 *.pub /etc/fleet-depot/signers
+systemctl enable --now depotd`)
+	w.poll("the command with the pin", func() error {
+		if log := w.sh(h, "root", "journalctl -u depotd"); !strings.Contains(log, "fleet depot use https://depot.example.org:8444 --pin sha256:") {
+			return errors.New(log)
+		}
+		return nil
+	})
+}
+
 func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Parallel()
 	w := newWorld(t)
@@ -125,27 +150,33 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
 	t.Run("further order", func(t *testing.T) {
 		w := w.as(t)
-		id := strings.TrimSpace(w.sh(h, "dana", `grep -rhoE 'before\.[0-9a-f]{6}' .local/share/fleet*/sessions .local/*/fleet*/*/sessions 2>/dev/null | head -n 1`))
-		if out := w.must("fleet", "run", "kiosk", "--", "sh", "-c", `"$FLEET_AGENTD" output `+id); out != "left behind\n" {
+		var order wire.OrderRecord
+		if err := json.Unmarshal([]byte(w.must("fleet", "order", "show", "kiosk/before", "--json")), &order); err != nil {
+			t.Fatal(err)
+		}
+		if out := w.must("fleet", "run", "kiosk", "--", "sh", "-c", `"$FLEET_AGENTD" output `+order.ID); out != "left behind\n" {
 			t.Errorf("want the output of the order without a depot, got %q", out)
 		}
 	})
 	t.Run("depot down and reboot", func(t *testing.T) {
-		t.Cleanup(func() { w.startDepot() })
 		w := w.as(t)
 		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--", "sh", "-c", "until rm go 2>/dev/null; do sleep 0.1; done; echo survived")
 		stop()
 		w.sh(h, "dana", "touch go")
 		w.must("fleet", "order", "wait", "later")
 		w.fails(4, "the output of this batch stays on the machines", "run", "kiosk", "--", "sh", "-c", "exit 4")
-		REBOOT
+		if err := errors.Join(h.PowerCut(t.Context()), h.Start(t.Context())); err != nil {
+			t.Fatal(err)
+		}
 	})
+	w.startDepot()
 	w.poll("the output after the reboot", func() error {
 		if r := w.run("fleet", "order", "output", "later"); r.out != "survived\n" || r.exit != 0 {
 			return errors.New(r.String())
 		}
 		return nil
 	})
+	t.Run("unit", func(t *testing.T) { w.as(t).startsDepotUnit(h) })
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/depot")
 	w.must("fleet", "depot", "forget")
 	w.fails(5, "no depot is chosen", "depot", "show")
