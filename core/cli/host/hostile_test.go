@@ -70,9 +70,10 @@ var hostileLines = map[string]string{
 	"person rm": "person rm mo", "person key add": "person key add mo $KEY", "person key ls": "person key ls mo",
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 
-	// This test does not run the following commands, because they use only SSH servers, plugins or
+	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.
 	"proxy show": "", "proxy set": "",
+	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
 	"artifact build": "", "artifact bundle": "", "artifact verify": "", "artifact trust": "",
