@@ -217,7 +217,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 func statusFromDisk(d place.Dirs, version string) wire.AgentStatus {
 	st := credential.Open(credential.Dir(d.Data)).Status()
 	s := wire.AgentStatus{Schema: wire.SchemaAgent, State: "absent", Latched: latch.Stop(d).Present(), Machine: st.Machine,
-		Version: version, Plane: st.Plane, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
+		Version: artifactVersion(version), Plane: st.Plane, Credential: st.State, Generation: st.Generation, Blockers: []wire.Blocker{},
 		DataDir: d.Data, Socket: filepath.Join(d.Runtime, place.AgentSocket)}
 	if latch.Drain(d).Present() {
 		s.Draining = true

@@ -4,12 +4,14 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 
 	"fleet.example/fleet/agentd/account"
+	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -81,6 +83,19 @@ func makeData(data string) error {
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 	}
 	return nil
+}
+
+// artifactVersion returns the version of the artifact that this program came in. Updates compare that version, and it
+// can differ from the one that the program was built with. Outside an artifact, the result is "built".
+func artifactVersion(built string) string {
+	exe, err := os.Executable()
+	if err == nil {
+		exe, err = filepath.EvalSymlinks(exe)
+	}
+	if err != nil {
+		return built
+	}
+	return cmp.Or(enroll.VersionIn(filepath.Dir(exe)), built)
 }
 
 func versionCommand(version string) *command.Command {

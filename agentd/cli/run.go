@@ -77,7 +77,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
-	a := &agent.Agent{Dirs: d, Version: version, Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
+	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
 		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)

@@ -74,8 +74,11 @@ const SignersFile = "artifact-signers"
 func (b *Bundle) Version() string { return b.manifest.Version }
 
 // CurrentVersion returns the version that the `current` symlink points to, or "" if it is not known.
-func CurrentVersion(data string) string {
-	b, _ := artifact.ReadFile(filepath.Join(data, place.CurrentLink, artifact.ManifestFile), maxManifest)
+func CurrentVersion(data string) string { return VersionIn(filepath.Join(data, place.CurrentLink)) }
+
+// VersionIn returns the version of the artifact that is unpacked in dir, or "" if it is not known.
+func VersionIn(dir string) string {
+	b, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	m, err := artifact.ParseManifest(b)
 	if err != nil {
 		return ""

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path"
@@ -449,4 +450,40 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	w.must("fleet", "update", "box")
 	w.runs("box", "8.4.0")
 	w.env = clean
+}
+
+func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
+	t.Parallel()
+	w := newWorld(t)
+	w.install(w.host(lab.HostSpec{}), "dana", "box")
+	was := w.show("box").Agent.Version
+	w.sys("tar", "-xzf", filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"), "-C", w.dir, "agentd")
+	prints := func(want string, args ...string) {
+		t.Helper()
+		if r := w.run("fleet", args...); r.exit != 0 || !strings.Contains(r.String(), want) {
+			t.Errorf("fleet %v: want %q, got %s", args, want, r)
+		}
+	}
+	next := w.otherArtifact("900.0.0", filepath.Join(w.dir, "agentd")) // the same program under another version
+	older := w.otherArtifact("899.0.0", filepath.Join(w.dir, "agentd"))
+	prints("would keep "+was, "update", "box", "--dry-run")
+	w.with(next, func() {
+		prints("would update from "+was+" to 900.0.0\n", "update", "--all", "--dry-run")
+		w.runs("box", was)
+		w.must("fleet", "update", "box")
+	})
+	w.runs("box", "900.0.0")
+	prints("box", "ls", "--agent-version", "900.0.0")
+
+	w.with(older, func() {
+		prints(`"changes":[{"field":"version","from":"900.0.0","to":"899.0.0"}]`, "update", "--all", "--dry-run", "--jsonl")
+		a := w.atTerminal("update", "box")
+		io.WriteString(a.keys, "no\n")
+		if exit := <-a.exit; exit != 9 || !strings.Contains(a.screen.String(), "box from 900.0.0 to 899.0.0") {
+			t.Errorf("want exit 9 after the question, got %d: %s", exit, a.screen.String())
+		}
+		w.runs("box", "900.0.0")
+		prints("takes 1 machine to an older version", "update", "box")
+	})
+	w.runs("box", "899.0.0")
 }

@@ -15,21 +15,31 @@ type machineChange func(ctx context.Context, in *install.Env, link operator.Link
 
 // changeMachines calls change() for every selected machine. The `done` argument is the success message, such as "updated".
 func changeMachines(ctx context.Context, e *env, c *command.Call, spec fanout.Spec, done string, change machineChange) error {
-	sel, err := spec.Parse(c)
-	if err != nil {
-		return err
-	}
-	find := fanout.Linked
-	if spec.Destructive {
-		find = fanout.LinkedExactly
-	}
-	machines, err := sel.Machines(ctx, c, find)
+	sel, machines, err := selectLinked(ctx, c, spec)
 	if err != nil {
 		return err
 	}
 	if sel.DryRun {
 		return sel.Each(ctx, c, machines, nil, nil)
 	}
+	return changeSelected(ctx, e, c, sel, machines, done, change)
+}
+
+// selectLinked returns the machines that the command line selects.
+func selectLinked(ctx context.Context, c *command.Call, spec fanout.Spec) (*fanout.Selection, []fanout.Machine, error) {
+	sel, err := spec.Parse(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	find := fanout.Linked
+	if spec.Destructive {
+		find = fanout.LinkedExactly
+	}
+	machines, err := sel.Machines(ctx, c, find)
+	return sel, machines, err
+}
+
+func changeSelected(ctx context.Context, e *env, c *command.Call, sel *fanout.Selection, machines []fanout.Machine, done string, change machineChange) error {
 	p, client, err := e.plane()
 	if err != nil {
 		return err

@@ -66,6 +66,7 @@ func TestDryRunOfSSHCommands(t *testing.T) {
 	for _, verb := range []string{"update", "rollback", "uninstall"} {
 		*asked = nil
 		out, errOut, exit := run(verb, "--all", "--dry-run", "--jsonl")
+		*asked = slices.DeleteFunc(*asked, func(request string) bool { return request == "POST "+wire.PathResolve }) // update asks for the versions
 		if exit != fault.Partial || strings.Count(out, `"status":"dry_run"}`) != 2 || !strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
 			!strings.HasSuffix(out, `{"schema":"fleet.summary/v1","ok":2,"failed":1}`+"\n") || !slices.Equal(*asked, []string{"GET " + wire.PathMachines}) {
 			t.Errorf("%s: exit %d, asked %v: %s%s", verb, exit, *asked, out, errOut)
@@ -85,7 +86,7 @@ func TestSSHCommandsSelectMachines(t *testing.T) {
 	}{
 		{"update", fault.Usage, "MACHINE is missing"},
 		{"update box-a -l env=prod", fault.Usage, "not both"},
-		{"update --all --yes", fault.Usage, "unknown flag --yes"},
+		{"rollback --all --yes", fault.Usage, "unknown flag --yes"},
 		{"rollback --all --parallel 0", fault.Usage, "--parallel must be at least 1"},
 		{"rollback box --dry-run", fault.Usage, `"box" matches 2 machines`},
 		{"update box-c", fault.NotFound, "no SSH destination is known for box-c"},

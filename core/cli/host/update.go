@@ -15,11 +15,12 @@ import (
 
 type updateOptions struct {
 	wait       bool
+	yes        bool
 	timeout    time.Duration
 	timeoutSet bool
 }
 
-var updateSpec = fanout.Spec{Does: "update", Several: true, Linked: true}
+var updateSpec = fanout.Spec{Does: "update", Several: true, Linked: true, Previews: true}
 
 func updateCommand(b Build) *command.Command {
 	opts := new(updateOptions)
@@ -31,6 +32,9 @@ func updateCommand(b Build) *command.Command {
 fleet rollback. If the new version does not check in, the machine returns to the
 previous one by itself. While sessions run on a machine, its update is deferred;
 --wait waits until they end.
+
+--dry-run shows from which version to which each machine would go. If the version of this
+fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
 
 fleet also updates machines automatically. When you connect to a machine that runs an
 older version, the process that shares SSH connections (fleet help mux) updates it
@@ -44,6 +48,7 @@ automatic updates off. You can also set FLEET_UPDATES, or updates in the configu
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), command.Flags{
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
+			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").WasSet(&opts.timeoutSet),
 		}),
 		Run: withEnv(b, opts.run),
@@ -54,7 +59,21 @@ func (opts *updateOptions) run(ctx context.Context, e *env, c *command.Call) err
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
-	return changeMachines(ctx, e, c, updateSpec, "updated", opts.update)
+	sel, machines, err := selectLinked(ctx, c, updateSpec)
+	if err != nil {
+		return err
+	}
+	plan, err := planUpdate(ctx, e, machines)
+	if err != nil && sel.DryRun { // a real update goes on, and reports its own errors
+		c.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
+	}
+	if sel.DryRun {
+		return sel.Each(ctx, c, machines, plan.preview, nil)
+	}
+	if err := plan.confirmDowngrades(ctx, c, machines, opts.yes); err != nil {
+		return err
+	}
+	return changeSelected(ctx, e, c, sel, machines, "updated", opts.update)
 }
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {

@@ -61,7 +61,7 @@ type Spec struct {
 	Streams bool
 	// Counts, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
 	Counts string
-	// Previews means that the command implements --dry-run itself. Spec.Over then calls the Do function in a
+	// Previews means that the command implements --dry-run itself. Each and Over then call the Do function in a
 	// dry run too, and that function must not change anything.
 	Previews bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.

@@ -26,7 +26,7 @@ type Done struct {
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
 func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
-	if s.DryRun {
+	if s.DryRun && !s.spec.Previews {
 		do, table = s.wouldDo, nil
 	}
 	if !s.Many() {
