@@ -12,12 +12,9 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/mdp/qrterminal/v3"
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/agent"
@@ -29,11 +26,11 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/join"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/proxy/proxyflag"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -45,6 +42,7 @@ type enrollOptions struct {
 	signers            string
 	initialSigners     string
 	gateTokenFile      string
+	admission          string
 	serviceManager     string
 	replace            bool
 	noQR               bool
@@ -62,6 +60,9 @@ The command verifies the artifact, shows a code and a URL, and waits for up to t
 minutes. A logged-in person approves the code at the URL or with fleet approve. The
 agent then gets its credential, is registered as a service and checks in.
 
+With --admission, the command shows no code and needs nobody. The file has the plane's URL,
+its root certificate and the gate token, so --plane and --ca-pin are not used.
+
 The scope is system for root, and user for any other account. After an interruption,
 run the command again to finish. An admitted machine needs no second approval. If an
 older agent is installed, the command updates it, as agentd update does.`,
@@ -72,6 +73,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.signers, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
 			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
+			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
 			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
@@ -113,17 +115,23 @@ type enrolling struct {
 	lock     *enrollLock
 	deleted  string // this machine's old ID; set only if the plane no longer knows that ID
 	doc      enrollDoc
+
+	admission   *join.Admission // nil without --admission
+	addressSent bool            // the admitting person needs no fleet host audience
 }
 
 func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	e := &enrolling{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
-	if opts.plane == "" {
+	if err := e.readAdmission(); err != nil {
+		return err
+	}
+	if e.opts.plane == "" {
 		return fault.Usagef("--plane URL is required")
 	}
 	var err error
-	if e.planeURL, err = wire.PlaneURL(opts.plane); err != nil {
+	if e.planeURL, err = wire.PlaneURL(e.opts.plane); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
 	choice, err := opts.proxy.Read(c, false)
@@ -143,7 +151,10 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 	e.proxy = planProxy(ctx, c, e.dirs, choice)
 	roots := planeclient.SystemRoots
-	if pin := opts.caPin; pin != "" {
+	if e.admission != nil {
+		roots = e.admission.Plane.RootsPEM
+	}
+	if pin := e.opts.caPin; pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
 			return e.proxy.advise(err)
 		}
@@ -157,6 +168,9 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 			e.deleted = machine
 			machine = ""
 		}
+	}
+	if err := e.refuseOtherAdmission(machine); err != nil {
+		return err
 	}
 	signers, err := e.readSigners(machine != "")
 	if err != nil {
@@ -208,8 +222,7 @@ func (e *enrolling) printResult() error {
 	}
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
-	if recipient, err := agent.OrderRecipient(e.dirs.Data); err == nil {
-		address := order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}
+	if address, err := e.orderAddress(); err == nil && !e.addressSent {
 		e.Notef("before you send the first order to this machine, run this command on your own computer: fleet host audience %s %s", e.doc.Machine, address)
 	}
 	return nil
@@ -244,54 +257,20 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	return enroll.OpenBundle(dir, e.signers)
 }
 
-// readSigners returns the public keys from the --signers file in their storage format, or nil if no file is
-// given. A machine that is not admitted yet falls back to --initial-signers. An admitted machine ignores
-// --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
-func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
-	flag := "signers"
-	file := e.opts.signers
-	if file == "" && !admitted {
-		flag = "initial-signers"
-		file = e.opts.initialSigners
-	}
-	if file == "" {
-		return nil, nil
-	}
-	b, err := artifact.ReadFile(file, maxKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the signers: %w", err)
-	}
-	keys, err := artifact.ParseSigners(b)
-	if err != nil {
-		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
-	}
-	if len(keys) == 0 {
-		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
-	}
-	return keys.Format(), nil
+// granted is the result of an approval or of an admission file.
+type granted struct {
+	credential  *wire.Credential
+	name, owner string // the owner is not known with an admission file
+	signer      string // the public key of the person who admitted the machine and has its order address, or ""
 }
 
-// writeSigners stores the keys whose signed statements this machine accepts. If `keys` is nil, the stored keys
-// are left unchanged.
-func (e *enrolling) writeSigners(keys []byte) error {
-	file := filepath.Join(e.dirs.Data, credential.SignersFile)
-	if keys == nil {
-		if have, err := artifact.LoadSigners(file); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", have)
-			return nil
-		}
-		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
-		return nil
-	}
-	// Also remove the keys that can sign only orders, because the signers that are being replaced added them.
-	err := durable.Remove(filepath.Join(e.dirs.Data, place.OrderSignersFile))
-	if err == nil {
-		err = durable.WriteFile(file, keys, 0o600)
-	}
+// orderAddress returns the machine's address for orders. It creates the key for orders if there is none.
+func (e *enrolling) orderAddress() (order.Address, error) {
+	recipient, err := agent.OrderRecipient(e.dirs.Data)
 	if err != nil {
-		return fmt.Errorf("cannot write the signers: %w", err)
+		return order.Address{}, fmt.Errorf("cannot read this machine's key for orders: %w", err)
 	}
-	return nil
+	return order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}, nil
 }
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the
@@ -311,35 +290,32 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
-	gate, err := e.gate()
+	request := enroll.Request{Installation: installation, Notice: e.Notef}
+	var got granted
+	if e.admission != nil {
+		got, err = e.useAdmission(ctx, request)
+	} else {
+		got, err = e.awaitApproval(ctx, roots, request)
+	}
 	if err != nil {
 		return err
 	}
-	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting()}
-	if gate != nil {
-		options.Gate = secret.Of(gate.Value)
-	}
-	client, err := planeclient.New(options)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	host, _ := os.Hostname()
-	got, err := enroll.Await(ctx, client, enroll.Request{Installation: installation, Show: e.show, Notice: e.Notef,
-		Report: wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}})
-	if err != nil {
+	if signers, err = e.withAdmitter(signers, got.signer); err != nil {
 		return err
 	}
 	if err := e.writeSigners(signers); err != nil {
 		return err
 	}
-	if _, err := creds.Install(got.Document(e.planeURL, roots, gate), e.opts.replace || machine != ""); err != nil {
+	if _, err := creds.Install(got.credential, e.opts.replace || machine != ""); err != nil {
 		return err
 	}
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
 	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
-	e.doc.Machine, e.doc.Name, e.doc.Owner = got.Machine, got.Name, got.Owner
+	e.doc.Machine = got.credential.Machine
+	e.doc.Name = got.name
+	e.doc.Owner = got.owner
+	e.addressSent = got.signer != ""
 	return e.proxy.apply(ctx, e.Notef)
 }
 
@@ -358,23 +334,6 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 		return nil, fault.Usagef("cannot use the gate token in %s: %s", file, err)
 	}
 	return &g, nil
-}
-
-// show prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
-// not reveal it.
-func (e *enrolling) show(a wire.EnrollAnswer) {
-	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
-		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
-	}
-	if e.JSONLines {
-		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
-	}
-	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
-		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
-	}
-	e.Notef("open  %s", a.URL)
-	e.Notef("code  %s   (or: fleet approve %s)", a.Code, a.Code)
-	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
 }
 
 // checkService returns an error if no service manager can run the agent. It uses the plugins that ship with

@@ -1,5 +1,6 @@
 // Package enroll admits a machine that fleet cannot reach over SSH. It gets a short code from the
-// plane, shows it, and waits until a logged-in person has approved it (R7).
+// plane, shows it, and waits until a logged-in person has approved it (R7). With an admission file, the person
+// has decided in advance (see Join).
 //
 // # Secrets
 //
@@ -27,6 +28,7 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -35,6 +37,7 @@ import (
 // Request describes the machine that asks to be admitted.
 type Request struct {
 	Installation secret.Text
+	Address      order.Address
 	Report       wire.EnrollReport
 	// Show shows the code and the URL to a person.
 	Show func(wire.EnrollAnswer)

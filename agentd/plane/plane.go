@@ -213,8 +213,14 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 	if answer.Machine != cred.Machine || answer.Generation != req.Generation {
 		return &Refusal{Status: http.StatusOK, Message: "the answer is for another machine or another generation of its credential"}
 	}
+	if req.Join != nil && !answer.Joined {
+		return ErrNotJoined
+	}
 	return nil
 }
+
+// ErrNotJoined means that the plane has ignored RotateRequest.Join.
+var ErrNotJoined = errors.New("the plane does not know that this machine was admitted in advance")
 
 // Material fetches one version of the gate token or of a signed statement. If the plane currently distributes
 // another version, m is nil and `want` is that version.

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,7 +14,7 @@ import (
 // machine. It is never taken from the plane (R37). Each machine's address is in a separate file, because fleet reads
 // it on every connection and there may be thousands of machines.
 type Address struct {
-	Name string `json:"name,omitempty"` // the machine's name; set only for manually entered addresses
+	Name string `json:"name,omitempty"` // the machine's name; not set if the address was learned over SSH
 	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
@@ -95,5 +96,5 @@ func (p *Plane) copyAddresses(from *Plane) error {
 			err = rerr
 		}
 	}
-	return err
+	return cmp.Or(err, p.copyAdmissions(from))
 }

@@ -51,6 +51,8 @@ type Machine struct {
 	Accepting      bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
 	Credential     MachineCredential `json:"credential"`
 	Agent          MachineAgent      `json:"agent"`
+	Admission      *MachineAdmission `json:"admission,omitempty"`      // set until a machine that was admitted in advance has joined
+	SealedAddress  []byte            `json:"sealed_address,omitempty"` // see Joining; only in the answer to GET /v1/machines/{id}
 	Orders         MachineOrders     `json:"orders"`
 	Requests       MachineRequests   `json:"requests"`
 	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)

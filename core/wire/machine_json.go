@@ -28,6 +28,12 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	b = b.str(`,"credential":{"kind":`, c.Kind).int(`,"generation":`, c.Generation).bool(`,"next_pending":`, c.NextPending)
 	b = b.time(`,"issued_at":`, c.IssuedAt).time(`,"expires_at":`, c.ExpiresAt).time(`,"staged_at":`, c.StagedAt)
 	b = b.time(`,"behind_at":`, c.BehindAt).time(`,"barred_at":`, c.BarredAt).raw(`},"agent":`).agent(&m.Agent)
+	if a := m.Admission; a != nil {
+		b = b.time(`,"admission":{"expires_at":`, &a.ExpiresAt).bool(`,"expired":`, a.Expired).raw("}")
+	}
+	if len(m.SealedAddress) > 0 {
+		b = b.raw(`,"sealed_address":`).unusual(m.SealedAddress)
+	}
 
 	b = b.int(`,"orders":{"waiting":`, int64(m.Orders.Waiting)).int(`,"running":`, int64(m.Orders.Running))
 	b = b.raw(`},"requests":`).requests(&m.Requests).bool(`,"clone_suspected":`, m.CloneSuspected)

@@ -215,9 +215,13 @@ func (a *API) rotate(c *call) error {
 	if err != nil {
 		return bad("%s", err)
 	}
+	join, err := joining(req.Join)
+	if err != nil {
+		return err
+	}
 	id, by := a.caller(c.r)
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
-		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, At: a.Now(), Gap: a.Policy.MinGap(),
+		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), Gap: a.Policy.MinGap(),
 	})
 	if did.Standing == identity.Next {
 		a.metrics.confirmed.Inc()
@@ -232,5 +236,20 @@ func (a *API) rotate(c *call) error {
 	if err := standing(did.Standing, id); err != nil {
 		return err
 	}
-	return c.answer(wire.RotateAnswer{Machine: id, Generation: req.Generation})
+	return c.answer(wire.RotateAnswer{Machine: id, Generation: req.Generation, Joined: did.Joined})
+}
+
+// joining checks RotateRequest.Join, which can be nil.
+func joining(j *wire.Joining) (*machine.Joining, error) {
+	if j == nil {
+		return nil, nil
+	}
+	installation, err := digest("join.installation_digest", j.InstallationDigest)
+	if err != nil {
+		return nil, err
+	}
+	if len(j.SealedAddress) > wire.MaxSealedAddress {
+		return nil, bad("join.sealed_address is longer than %d bytes", wire.MaxSealedAddress)
+	}
+	return &machine.Joining{Installation: installation, SealedAddress: j.SealedAddress}, nil
 }

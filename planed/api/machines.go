@@ -34,7 +34,9 @@ func (a *API) machine(c *call) error {
 	if err != nil {
 		return notFound(err, id)
 	}
-	return c.answer(a.view(r))
+	m := a.view(r)
+	m.SealedAddress = r.SealedAddress()
+	return c.answer(m)
 }
 
 func notFound(err error, id string) error {
@@ -72,13 +74,20 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if req.ServiceManager != "" && wire.CheckName(req.ServiceManager) != nil {
 		return bad("service_manager: %s", wire.ErrName)
 	}
+	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLife.Seconds() {
+		return bad("expires_s must be from 0 to %.0f", wire.MaxAdmissionLife.Seconds())
+	}
+	var expires time.Time
+	if req.ExpiresS > 0 {
+		expires = a.Now().Add(time.Duration(req.ExpiresS * float64(time.Second)))
+	}
 	by, err := a.touched(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
-		Scope: req.Scope, ServiceManager: req.ServiceManager,
+		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires,
 	}, a.Now())
 	if err != nil {
 		return err

@@ -68,7 +68,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusForbidden, detail(wire.CodeForbidden)
 	case errors.Is(err, rotation.ErrNone), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNothing), errors.Is(err, rotation.ErrTooMany),
 		errors.Is(err, rotation.ErrOther), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
-		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists),
+		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists), errors.Is(err, machine.ErrOtherRecord),
 		errors.Is(err, identity.ErrGeneration), errors.Is(err, identity.ErrReused), errors.Is(err, identity.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):

@@ -42,6 +42,7 @@ type Row struct {
 	NamedBy      NamedBy
 	Labels       map[string]string
 	AdmittedAt   time.Time
+	Advance      Advance
 	Installation secret.Digest
 	Credential   identity.Row
 	IssuedAt     time.Time // when the current generation was admitted or first used
@@ -211,6 +212,7 @@ type Admission struct {
 	Labels         map[string]string
 	Scope          string
 	ServiceManager string
+	ExpiresAt      time.Time // set for an admission in advance
 }
 
 // New returns the row of a new machine.
@@ -224,7 +226,11 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 		IssuedAt:     now,
 	}
 	r.adorn(a)
-	return r, r.events(now, a.By.Actor, "machine.admit", map[string]string{"owner": r.Owner, "name": r.Name})
+	detail := map[string]string{"owner": r.Owner, "name": r.Name}
+	if r.Advance.Unused() {
+		detail["expires_at"] = r.Advance.ExpiresAt.Format(time.RFC3339)
+	}
+	return r, r.events(now, a.By.Actor, "machine.admit", detail)
 }
 
 // Admit readmits an installation that already has a row (R6, R23).
@@ -244,6 +250,7 @@ func (r *Row) Admit(a Admission, now time.Time) (identity.Admission, []audit.Eve
 }
 
 func (r *Row) adorn(a Admission) {
+	r.Advance = Advance{ExpiresAt: a.ExpiresAt.UTC()}
 	if a.Name != "" {
 		r.Name, r.NamedBy = a.Name, NamedByPerson
 	}
@@ -357,6 +364,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	r.Credential.Delete()
 	r.Deleted = &Deleted{At: now, By: by.Actor}
 	r.Installation = secret.Digest{}
+	r.Advance = Advance{}
 	r.Labels, r.Told, r.Asked, r.StagedAt, r.CloneSuspected = nil, Told{}, Asked{}, time.Time{}, false
 	r.Gate, r.GateUses = 0, Uses{}
 	r.Held, r.URLUses, r.TrustUses = Held{}, Uses{}, Uses{}
@@ -390,6 +398,7 @@ type Rotated struct {
 	Standing identity.Standing // the credential's standing before the request; Next means that it is now Current
 	Staged   bool              // the digest or key was staged by this request
 	Changed  bool              // the row must be written
+	Joined   bool              // Row.Join has accepted the request
 }
 
 // Proof is what a machine presented: its secret or a certificate.
@@ -412,6 +421,9 @@ func (p Proof) Judge(r *identity.Row) identity.Standing {
 // Use records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
 // "changed" reports whether the row must be saved.
 func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event, changed bool) {
+	if r.Advance.refuses(p.Judge(&r.Credential), now) {
+		return identity.Unknown, nil, false
+	}
 	was := r.Credential.Keys.Mtls
 	use := r.Credential.Use
 	if p.Key {
@@ -422,6 +434,7 @@ func (r *Row) Use(p Proof, now time.Time) (s identity.Standing, ev []audit.Event
 		return s, nil, changed
 	}
 	r.IssuedAt, r.CloneSuspected = now, false
+	r.Advance.ExpiresAt = time.Time{}
 	if p.Key {
 		ev = r.events(now, r.actor(), "credential.key", nil)
 	} else {
@@ -456,6 +469,9 @@ type Certification struct {
 // Certify decides whether the machine gets a certificate. Renewals for the same key are not
 // audited, because they happen many times a day and would add no information.
 func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error) {
+	if r.Advance.Unused() {
+		return Rotated{Standing: identity.Unknown}, nil, nil
+	}
 	keys := r.Credential.Keys
 	var changed bool
 	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Held, c.Key)

@@ -37,6 +37,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	if to := KindName(r.Credential.Keys.Toward); to != "" && m.Requests.Rotate != nil {
 		m.Requests.RotateKind = &to
 	}
+	m.Admission = r.Advance.view(now)
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}

@@ -110,6 +110,7 @@ type Rotation struct {
 	Presented  machine.Proof
 	Generation int64
 	Digest     secret.Digest
+	Join       *machine.Joining // set if the machine uses an admission in advance
 	At         time.Time
 	Gap        time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
 }

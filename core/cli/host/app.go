@@ -46,6 +46,7 @@ func App(getenv func(string) string, b Build) *command.App {
 // subcommands to the group of the same name in fleet-front.
 func ownCommands(b Build, via reach.Reach) []*command.Command {
 	return []*command.Command{
+		admitCommand(b),
 		approveCommand(b),
 		artifactCommand(b),
 		command.CompletionCommand(""),

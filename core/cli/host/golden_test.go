@@ -9,6 +9,7 @@ import (
 
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
+		"admissions":      admissionsDoc{Schema: schemaAdmissions},
 		"artifact-built":  builtDoc{Schema: schemaBuilt},
 		"artifact-bundle": bundleDoc{Schema: schemaBundle},
 		"depot":           depotDoc{Schema: schemaDepot},

@@ -46,6 +46,7 @@ var hostileAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zq
 // the port $PORT. "" means that this test does not run the command. "|" separates several lines.
 var hostileLines = map[string]string{
 	"login": "login $URL --key $PRIVATE", "logout": "logout", "whoami": "whoami", "web": "web",
+	"admit": "admit box --out $OUT",
 	"approve": "approve abcd-efgh --yes", "deny": "deny abcd-efgh",
 	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@127.0.0.1 -p $PORT",
 	"overview": "overview", "ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
@@ -180,6 +181,7 @@ func hostileAnswers(agent bool) *http.ServeMux {
 		return mux
 	}
 	on("GET "+wire.PathMachines, withSchema[wire.Machines](wire.SchemaMachines))
+	on("POST "+wire.PathMachines, filled[wire.AdmitAnswer]())
 	on(wire.PathMachines+"/", filled[wire.Machine]())
 	on("DELETE "+wire.PathMachines+"/", filled[wire.DeleteAnswer]())
 	on("GET "+wire.PathMachines+"/{id}/log", wire.Log{Machine: evilID, Text: evilLine})
@@ -332,6 +334,9 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	if err == nil {
 		err = p.KeepAddress(evilID, operator.Address{Value: hostileAddress})
+	}
+	if err == nil {
+		err = p.KeepKey(t.Context(), loginKeyLine)
 	}
 	private, public := keyPair(t)
 	for file, content := range map[string][]byte{"private": private, "public": public} {

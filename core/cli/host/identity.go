@@ -17,8 +17,12 @@ type identityOptions struct {
 func (o *identityOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: its host name)"),
-		command.Strings(&o.labels, "label", "label `K=V`; may be given more than once"),
+		o.labelFlag(),
 	}
+}
+
+func (o *identityOptions) labelFlag() command.Flag {
+	return command.Strings(&o.labels, "label", "label `K=V`; may be given more than once")
 }
 
 func (o *identityOptions) parseLabels() (map[string]string, error) {

@@ -13,7 +13,7 @@ var sections = []struct {
 }{
 	{"Session", []string{"login", "logout", "whoami", "web"}},
 	{"Machines", []string{
-		"test", "trust", "install", "approve", "deny", "update", "rollback", "uninstall",
+		"test", "trust", "install", "approve", "deny", "admit", "update", "rollback", "uninstall",
 		"overview", "ls", "show", "wait", "host", "rename", "label", "rotate", "drill", "transfer", "delete",
 		"proxy", "ssh-config",
 	}},

@@ -99,7 +99,7 @@ func machineGrid(machines []wire.Machine) *view.Grid {
 			view.Cell{Text: view.MachineName(m.Name, m.ID)},
 			view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)},
 			view.Cell{Text: view.Age(m.LastCheckAgeS)},
-			view.Cell{Text: view.LifecycleWords(m.Lifecycle), Shade: view.ShadeOf(m.Lifecycle.State)},
+			view.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: view.ShadeOf(m.Lifecycle.State)},
 			view.Cell{Text: view.ReadinessWords(m.Readiness), Shade: view.ShadeOf(m.Readiness.State)},
 			view.Cell{Text: m.Owner},
 		)

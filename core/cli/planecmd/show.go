@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/view"
@@ -94,6 +95,9 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 		life += " (" + *m.Lifecycle.Reason + ")"
 	}
 	row("lifecycle", "%s", life)
+	if a := m.Admission; a != nil {
+		row("admission", "%s, valid until %s", view.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
+	}
 	row("readiness", "%s", m.Readiness.State)
 	view.PrintBlockers(w, view.MachineName(m.Name, m.ID), m.Readiness.Blockers)
 	row("accepting", "%t", m.Accepting)

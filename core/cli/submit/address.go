@@ -38,6 +38,12 @@ func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Addres
 	if err != nil {
 		return order.Address{}, err
 	}
+	if known.Value == "" && m.Link == nil {
+		known, err = s.openAdmitted(ctx, m, known)
+		if err != nil {
+			return order.Address{}, err
+		}
+	}
 	if known.Value == "" && m.Link != nil {
 		known, err = s.fetchAddress(ctx, m, known)
 	}

@@ -8,6 +8,17 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+// AdmissionWords returns the state of an unused admission, or "" if there is none.
+func AdmissionWords(a *wire.MachineAdmission) string {
+	switch {
+	case a == nil:
+		return ""
+	case a.Expired:
+		return "expired"
+	}
+	return "unused"
+}
+
 // LifecycleWords returns the state of an agent, and the reason if the agent is stopped.
 func LifecycleWords(l wire.MachineLifecycle) string {
 	if l.State == wire.LifecycleStopped && l.Reason != nil {

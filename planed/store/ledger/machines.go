@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -82,10 +83,28 @@ func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotate
 	if err != nil || !accepted(standing) {
 		return machine.Rotated{Standing: standing}, err
 	}
-	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(r *machine.Row) (machine.Rotated, []audit.Event, error) {
+	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
+		if rot.Join != nil && r.Advance.Unused() {
+			return t.join(r, rot)
+		}
 		return r.Rotate(rot.Presented, rot.Generation, rot.Digest, rot.At)
 	})
 	return did.Rotated, err
+}
+
+// join applies the first request of a machine that was admitted in advance, and moves the row to its installation.
+func (t *tx) join(r *machine.Row, rot store.Rotation) (machine.Rotated, []audit.Event, error) {
+	before := r.Installation
+	key := []byte(rot.Join.Installation.Hex())
+	if id := t.Get(Installations, key); id != nil && string(id) != r.ID {
+		return machine.Rotated{}, nil, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
+	}
+	did, events, err := r.Join(rot.Presented, rot.Generation, rot.Digest, *rot.Join, rot.At)
+	if r.Installation != before {
+		t.Delete(Installations, []byte(before.Hex()))
+		t.Put(Installations, key, []byte(r.ID))
+	}
+	return did, events, err
 }
 
 // Certify decides whether the machine gets a certificate, and records the key to certify.
@@ -106,7 +125,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 	if err != nil || !accepted(standing) {
 		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err
 	}
-	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(r *machine.Row) (machine.Rotated, []audit.Event, error) {
+	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
 		return r.Certify(c.Certification)
 	})
 }
@@ -115,7 +134,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 // not exist, advance compares the proof with identity.Nobody, so that the response time does not reveal whether
 // the machine exists.
 func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
-	decide func(*machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
+	decide func(*tx, *machine.Row) (machine.Rotated, []audit.Event, error)) (store.Certified, error) {
 	type outcome struct {
 		did     store.Certified
 		refused error // does not roll back the transaction, so the use of the credential is still recorded
@@ -130,7 +149,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 			return o, err
 		}
 		var events []audit.Event
-		o.did.Rotated, events, o.refused = decide(r)
+		o.did.Rotated, events, o.refused = decide(t, r)
 		o.did.Generation = r.Credential.Generation
 		if !o.did.Changed {
 			return o, nil

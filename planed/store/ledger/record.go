@@ -32,6 +32,7 @@ type record struct {
 	NamedBy      string            `json:"named_by,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
 	AdmittedAt   time.Time         `json:"admitted_at"`
+	Advance      machine.Advance   `json:"advance,omitzero"`
 	Installation hexDigest         `json:"installation,omitzero"`
 	Credential   credential        `json:"credential"`
 	Told         machine.Told      `json:"told,omitzero"`
@@ -69,7 +70,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 	k := &r.Credential.Keys
 	rec := record{
 		Index: index, Owner: r.Owner, Name: r.Name, NamedBy: string(r.NamedBy), Labels: r.Labels,
-		AdmittedAt: r.AdmittedAt.UTC(), Installation: hexDigest(r.Installation),
+		AdmittedAt: r.AdmittedAt.UTC(), Advance: r.Advance, Installation: hexDigest(r.Installation),
 		Credential: credential{
 			Generation: r.Credential.Generation, Current: hexDigest(r.Credential.Current),
 			Next: hexDigest(r.Credential.Next), Proven: r.Credential.Proven, IssuedAt: r.IssuedAt.UTC(), StagedAt: r.StagedAt.UTC(),
@@ -99,7 +100,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	}
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
-		AdmittedAt: rec.AdmittedAt, Installation: secret.Digest(rec.Installation),
+		AdmittedAt: rec.AdmittedAt, Advance: rec.Advance, Installation: secret.Digest(rec.Installation),
 		Credential: identity.Row{
 			Generation: rec.Credential.Generation, Current: secret.Digest(rec.Credential.Current),
 			Next: secret.Digest(rec.Credential.Next), Proven: rec.Credential.Proven,

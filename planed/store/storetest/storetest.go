@@ -44,6 +44,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 	}{
 		{"MachineFromAdmissionToDeletion", life},
 		{"AdmissionKeepsWorkingCredential", admission},
+		{"AdmissionInAdvanceWorksOnce", admissionWorksOnce},
+		{"AdmissionInAdvanceExpires", admissionExpires},
 		{"ParallelAdmissionsCreateOneMachine", admissionRace},
 		{"LateCheckChangesNothing", sequence},
 		{"OnlyOwnersChangeMachine", ownership},

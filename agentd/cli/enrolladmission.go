@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/join"
+	"fleet.example/fleet/core/textfile"
+)
+
+// readAdmission reads the file of --admission, if one is given. The file's plane takes the place of --plane and
+// --ca-pin, so that the bundle in a disk image outlasts a new URL or root.
+func (e *enrolling) readAdmission() error {
+	file := e.opts.admission
+	if file == "" {
+		return nil
+	}
+	b, err := durable.ReadSecret(file, join.MaxAdmission)
+	if err != nil {
+		return fmt.Errorf("cannot read the admission: %w", err)
+	}
+	e.admission, err = join.ParseAdmission(textfile.Decode(b))
+	if err != nil {
+		return fault.Usagef("cannot use the admission in %s: %s", file, err)
+	}
+	keys, err := artifact.ParseSigners([]byte(e.admission.Signer))
+	if err != nil || len(keys) != 1 {
+		return fault.Usagef(`cannot use the admission in %s: its field "signer" is malformed`, file)
+	}
+	e.opts.plane = e.admission.Plane.URL
+	e.opts.caPin = ""
+	return nil
+}
+
+// refuseOtherAdmission returns an error if the machine is admitted, and the admission file is for another one.
+func (e *enrolling) refuseOtherAdmission(machine string) error {
+	if e.admission == nil || machine == "" || machine == e.admission.Machine {
+		return nil
+	}
+	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.Name).
+		WithHint("a disk image must not contain a machine that has joined; to replace this machine, first run: fleet delete %s", machine)
+}
+
+// useAdmission gets a credential with the admission file.
+func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (granted, error) {
+	file := e.admission
+	address, err := e.orderAddress()
+	if err != nil {
+		return granted{}, err
+	}
+	request.Address = address
+	gate, err := e.gate()
+	if err != nil {
+		return granted{}, err
+	}
+	if gate != nil {
+		file.Gate = gate
+	}
+	client, err := plane.New(credential.Plane(file.Plane), file.Gate, *e.proxy.setting())
+	if err != nil {
+		return granted{}, err
+	}
+	defer client.Close()
+	doc, err := enroll.Join(ctx, client, file, request)
+	return granted{credential: doc, name: file.Name, signer: file.Signer}, err
+}

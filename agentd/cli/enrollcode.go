@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/mdp/qrterminal/v3"
+
+	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// awaitApproval gets a credential with a code that a person approves.
+func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enroll.Request) (granted, error) {
+	gate, err := e.gate()
+	if err != nil {
+		return granted{}, err
+	}
+	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting()}
+	if gate != nil {
+		options.Gate = secret.Of(gate.Value)
+	}
+	client, err := planeclient.New(options)
+	if err != nil {
+		return granted{}, err
+	}
+	defer client.Close()
+	host, _ := os.Hostname()
+	request.Show = e.show
+	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}
+	got, err := enroll.Await(ctx, client, request)
+	if err != nil {
+		return granted{}, err
+	}
+	return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, nil
+}
+
+// show prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
+// not reveal it.
+func (e *enrolling) show(a wire.EnrollAnswer) {
+	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
+		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
+	}
+	if e.JSONLines {
+		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
+	}
+	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
+		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
+	}
+	e.Notef("open  %s", a.URL)
+	e.Notef("code  %s   (or: fleet approve %s)", a.Code, a.Code)
+	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
+}

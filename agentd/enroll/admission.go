@@ -1,0 +1,84 @@
+package enroll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/backoff"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/join"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// joinWithin is how long Join tries to reach the plane. At a first boot, the network can come up late.
+const joinWithin = 5 * time.Minute
+
+// Join uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
+// from the file. That credential is never installed, and the first check makes it outdated. Until that check, Join can
+// be repeated. Request.Report and Request.Show are not used.
+func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
+	sealed, err := file.SealAddress(r.Address)
+	if err != nil {
+		return nil, fmt.Errorf("cannot seal the address for orders: %w", err)
+	}
+	own := secret.New("fm_")
+	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
+	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
+		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAddress: sealed}}
+	ctx, cancel := context.WithTimeout(ctx, joinWithin)
+	defer cancel()
+	pauses := backoff.Pauses{First: time.Second, Limit: 15 * time.Second}
+	for tries := 0; ; tries++ {
+		failure := p.Rotate(ctx, first, request)
+		if failure == nil {
+			return &wire.Credential{Schema: wire.SchemaCredential, Machine: file.Machine, Generation: request.Generation, Secret: own.Reveal(),
+				Plane: file.Plane, Gate: file.Gate}, nil
+		}
+		if err := finalRefusal(failure, file); err != nil {
+			return nil, err
+		}
+		if tries == 0 {
+			r.Notice("%s; trying again for %v", failure, joinWithin)
+		}
+		err := pauses.Wait(ctx)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).WithHint("run the same command again")
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// finalRefusal explains a failure that another try cannot change. It returns nil for other failures.
+func finalRefusal(failure error, file *join.Admission) error {
+	if errors.Is(failure, plane.ErrNotJoined) {
+		return fault.New(fault.Refused, "plane_too_old", "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
+	}
+	var r *plane.Refusal
+	if !errors.As(failure, &r) {
+		return nil
+	}
+	switch {
+	case r.Code == wire.CodeBehind:
+		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
+			WithHint("each machine needs its own file from fleet admit; if you do not know the machine that used this one, run: fleet delete %s", file.Machine)
+	case r.Code == wire.CodeRevoked:
+		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).WithHint("write a new file with fleet admit")
+	case r.Code == wire.CodeUnauthorized:
+		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
+			WithHint("the file was to expire at %s; fleet show %s shows its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
+	case r.Status == http.StatusConflict:
+		return fault.New(fault.Refused, "admission_refused", "the plane has another machine record for this installation, so it cannot join as %s", file.Name).
+			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")
+	case r.Status == http.StatusBadRequest:
+		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.Name, failure)
+	}
+	return nil
+}

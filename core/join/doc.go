@@ -1,0 +1,23 @@
+// Package join lets a person and a machine without SSH exchange what orders need, through a plane that neither trusts.
+//
+// The person needs the machine's order address, and the machine needs the person's public key. Both sides share a
+// secret that the plane never sees. It travels in an admission file (Admission).
+//
+// # Invariant
+//
+// A computer accepts an address only from a holder of the secret. The plane can withhold a sealed address, but cannot
+// read it, alter it, or move it to another machine.
+//
+// Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine.
+//
+// # Where it could break
+//
+//   - The plane chooses machine IDs. It could answer with the ID of a machine that the computer already knows, so that
+//     the new address replaces that machine's. The caller must therefore refuse an ID that it knows.
+//   - A file can leak after its use. Its secret then opens nothing, because the address is also encrypted with age for
+//     a key that stays on the admitting computer. The file has neither the installation ID nor a key for orders.
+//   - Somebody who has both the file and the plane can seal another address. This works only until the computer has
+//     opened an address: it then keeps that address and forgets the secret.
+//
+// The package knows neither planes, SSH nor the file system.
+package join

@@ -1,0 +1,79 @@
+package machine
+
+import (
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/identity"
+)
+
+// Advance is the state of a machine that a person admitted in advance. Stores persist it as JSON.
+//
+// The invariant: at most one installation ever checks with an admission, and only before it expires. While the admission
+// is unused, the row accepts generation 1, which is in the file, for Row.Join only. Join stages a secret of the machine,
+// together with its installation and its sealed address. A later Join replaces all three, so a machine can start over
+// after a crash. The first use of the staged secret ends the admission, and makes generation 1 outdated.
+//
+// The credential is not marked as proven before that. Stores therefore take every request to the row, and answer none
+// from their summary of it, which does not know the expiry.
+type Advance struct {
+	ExpiresAt     time.Time `json:"expires_at,omitzero"` // zero once the admission is used
+	SealedAddress []byte    `json:"sealed_address,omitempty"`
+}
+
+// Unused reports whether the machine was admitted in advance and has not checked yet.
+func (a Advance) Unused() bool { return !a.ExpiresAt.IsZero() }
+
+func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(a.ExpiresAt) }
+
+// refuses reports whether an unused admission keeps a secret with this standing from ordinary requests.
+func (a Advance) refuses(s identity.Standing, now time.Time) bool {
+	return a.Unused() && s == identity.Current || a.expired(now) && s == identity.Next
+}
+
+func (a Advance) view(now time.Time) *wire.MachineAdmission {
+	if !a.Unused() {
+		return nil
+	}
+	return &wire.MachineAdmission{ExpiresAt: wire.Time{Time: a.ExpiresAt}, Expired: a.expired(now)}
+}
+
+// Joining is what a machine sends when it uses its admission.
+type Joining struct {
+	Installation  secret.Digest
+	SealedAddress []byte
+}
+
+// ErrOtherRecord means that a joining installation already belongs to another machine record.
+var ErrOtherRecord = errors.New("this installation is already admitted as another machine")
+
+// Join is like Rotate, for the first request of a machine whose admission is unused.
+func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, now time.Time) (did Rotated, ev []audit.Event, err error) {
+	if by.Judge(&r.Credential) != identity.Current || r.Advance.expired(now) {
+		return Rotated{Standing: identity.Unknown}, nil, nil
+	}
+	did.Standing = identity.Current
+	did.Staged, err = r.Credential.Rotate(generation, digest)
+	if err != nil {
+		return did, nil, err
+	}
+	did.Joined = true
+	if !did.Staged {
+		return did, nil, nil
+	}
+	did.Changed = true
+	r.Installation = j.Installation
+	r.Advance.SealedAddress = j.SealedAddress
+	return did, r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
+}
+
+// SealedAddress returns the sealed order address, once it is certain which installation is the machine.
+func (r *Row) SealedAddress() []byte {
+	if r.Advance.Unused() {
+		return nil
+	}
+	return r.Advance.SealedAddress
+}

@@ -1,0 +1,112 @@
+package storetest
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/identity"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// admitInAdvance admits a machine for one hour. The secret of the result is that of the admission file.
+func admitInAdvance(t *testing.T, s store.Store) *Box {
+	t.Helper()
+	b := &Box{Secret: secret.New("fm_"), Instance: "a", Body: Running()}
+	a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: secret.New("").Digest(), Credential: b.Secret.Digest(),
+		ExpiresAt: Base.Add(time.Hour)}, Base)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.ID = a.Row.ID
+	return b
+}
+
+// joiner is an installation that has an admission file.
+type joiner struct {
+	installation, own secret.Text
+	address           string
+}
+
+func newJoiner(address string) joiner { return joiner{secret.New(""), secret.New("fm_"), address} }
+
+func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.Rotated, error) {
+	return s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: j.own.Digest(), At: at,
+		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAddress: []byte(j.address)}})
+}
+
+func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want identity.Standing) {
+	t.Helper()
+	did, err := j.try(t, s, b, at)
+	if err != nil || did.Standing != want || did.Joined != (want == identity.Current) {
+		t.Fatalf("got %+v, %v; want the standing %v", did, err, want)
+	}
+}
+
+func admissionWorksOnce(t *testing.T, f Fixture) { // R7
+	s := f.Open(t)
+	b := admitInAdvance(t, s)
+	first, second := newJoiner("first"), newJoiner("second")
+	first.join(t, s, b, Base, identity.Current)
+	second.join(t, s, b, Base, identity.Current)
+	second.join(t, s, b, Base, identity.Current) // the answer was lost
+	f.Crash(t, s)
+	s = f.Open(t)
+	defer s.Close()
+	if sealed := row(t, s, b.ID).SealedAddress(); sealed != nil {
+		t.Errorf("the address %q is available before the first check", sealed)
+	}
+	for name, refused := range map[string]secret.Text{"the file": b.Secret, "the replaced installation": first.own} {
+		if out := b.send(t, s, refused, Base); out.Standing != identity.Unknown {
+			t.Errorf("a check with the secret of %s: %+v", name, out)
+		}
+	}
+	if out := b.send(t, s, second.own, Base); out.Standing != identity.Next {
+		t.Fatalf("%+v", out)
+	}
+	first.join(t, s, b, Base, identity.Behind)
+	b.Instance = "b" // a new run of the agent takes the check to the row
+	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != identity.Current {
+		t.Fatalf("a used admission has expired: %+v", out)
+	}
+	if sealed := row(t, s, b.ID).SealedAddress(); string(sealed) != "second" {
+		t.Errorf("the address is %q", sealed)
+	}
+
+	// The record belongs to the installation that has joined.
+	again, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: second.installation.Digest(), Credential: secret.New("").Digest()}, Base)
+	if err != nil || again.Outcome != identity.Living || again.Row.ID != b.ID {
+		t.Fatalf("%+v, %v", again, err)
+	}
+	if _, err := second.try(t, s, admitInAdvance(t, s), Base); !errors.Is(err, machine.ErrOtherRecord) {
+		t.Errorf("one installation has joined twice: %v", err)
+	}
+	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
+		t.Error(problems, err)
+	}
+}
+
+func admissionExpires(t *testing.T, f Fixture) { // R7
+	s := f.Open(t)
+	defer s.Close()
+	b := admitInAdvance(t, s)
+	j := newJoiner("address")
+	j.join(t, s, b, Base, identity.Current)
+	end := Base.Add(time.Hour)
+	j.join(t, s, b, end, identity.Unknown)
+	for _, sec := range []secret.Text{b.Secret, j.own} {
+		if out := b.send(t, s, sec, end); out.Standing != identity.Unknown {
+			t.Errorf("a check after the expiry: %+v", out)
+		}
+		standing, err := s.Material(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
+		if err != nil || standing != identity.Unknown {
+			t.Errorf("a request for material after the expiry: %v, %v", standing, err)
+		}
+	}
+	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: end, Delete: true}); err != nil {
+		t.Fatal(err)
+	}
+	j.join(t, s, b, end, identity.Revoked)
+}
