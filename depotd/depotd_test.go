@@ -1,12 +1,16 @@
 package depotd
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,12 +22,13 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
 
 type fixture struct {
-	*depot.Client
+	depot.BuiltIn
+	url    string
 	t      *testing.T
 	config Config
 	server *Server
@@ -71,7 +76,8 @@ func (f *fixture) start() {
 	served := make(chan error)
 	go func() { served <- server.Serve(ctx, listener) }()
 	f.server = server
-	f.Client = depot.NewClient(depot.Place{URL: "https://" + listener.Addr().String(), Pin: server.Pin()}, proxy.Setting{}, "")
+	f.url = "https://" + listener.Addr().String()
+	f.Client = depot.NewClient(f.url, server.Pin(), depot.Route{})
 	f.stop = func() {
 		f.Close()
 		cancel()
@@ -80,20 +86,29 @@ func (f *fixture) start() {
 	}
 }
 
-func request(t *testing.T, c *depot.Client, signer ssh.Signer, namespace string, life time.Duration, limit int64) depot.SignedRequest {
-	r, err := c.SignRequest(time.Now().Add(life), limit, func(m []byte) ([]byte, error) { return artifact.Sign(m, signer, namespace) })
-	must(t, err)
-	return r
+func need(signer ssh.Signer, namespace string, life time.Duration, limit int64) depot.Need {
+	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, signer, namespace) }
+	return depot.Need{Until: time.Now().Add(life), LimitBytes: limit, Sign: sign}
 }
 
-func (f *fixture) room(limit int64) depot.Room {
-	room, err := f.MakeRoom(f.t.Context(), request(f.t, f.Client, f.signer, wire.NamespaceRoom, time.Hour, limit))
+func (f *fixture) room(limit int64) depot.Reservation {
+	room, err := f.Reserve(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, limit))
 	must(f.t, err)
 	return room
 }
 
-func (f *fixture) put(room depot.Room, o depot.Object, data string) error {
-	return f.Put(f.t.Context(), room.Token(o.Slot), o, []byte(data))
+func (f *fixture) put(room depot.Reservation, o depot.Object, data string) error {
+	return f.putWith(room, o.Slot, o, data)
+}
+
+// putWith uses the grant for a slot, which may not be the object's.
+func (f *fixture) putWith(room depot.Reservation, slot depot.Slot, o depot.Object, data string) error {
+	grant, err := room.Grant(slot)
+	must(f.t, err)
+	grant.URL = f.url // a restart changes the port
+	writer := depot.NewWriter(&grant, depot.Route{})
+	defer writer.Close()
+	return writer.Put(f.t.Context(), o, []byte(data))
 }
 
 func newObject() depot.Object { return depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output} }
@@ -107,31 +122,87 @@ func wantStatus(t *testing.T, err error, status int) {
 
 func TestOnlySignersMakeRoom(t *testing.T) {
 	f := newFixture(t)
-	elsewhere := depot.NewClient(depot.Place{Pin: "sha256:00"}, proxy.Setting{}, "")
 	for name, c := range map[string]struct {
-		request depot.SignedRequest
-		status  int
+		need   depot.Need
+		status int
 	}{
-		"stranger":        {request(t, f.Client, newSigner(t), wire.NamespaceRoom, time.Hour, 1), http.StatusForbidden},
-		"other namespace": {request(t, f.Client, f.signer, wire.NamespaceLogin, time.Hour, 1), http.StatusBadRequest},
-		"other depot":     {request(t, elsewhere, f.signer, wire.NamespaceRoom, time.Hour, 1), http.StatusBadRequest},
-		"too long":        {request(t, f.Client, f.signer, wire.NamespaceRoom, maxRoomLife+time.Hour, 1), http.StatusBadRequest},
+		"stranger":        {need(newSigner(t), wire.NamespaceRoom, time.Hour, 1), http.StatusForbidden},
+		"other namespace": {need(f.signer, wire.NamespaceLogin, time.Hour, 1), http.StatusBadRequest},
+		"too long":        {need(f.signer, wire.NamespaceRoom, maxRoomLife+time.Hour, 1), http.StatusBadRequest},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := f.MakeRoom(t.Context(), c.request)
+			_, err := f.Reserve(t.Context(), c.need)
 			wantStatus(t, err, c.status)
 		})
 	}
 	f.ahead.Store(int64(2 * time.Hour))
-	_, err := f.MakeRoom(t.Context(), request(t, f.Client, f.signer, wire.NamespaceRoom, 24*time.Hour, 1))
+	_, err := f.Reserve(t.Context(), need(f.signer, wire.NamespaceRoom, 24*time.Hour, 1))
 	wantStatus(t, err, http.StatusBadRequest)
+}
+
+func TestRequestForAnotherDepotIsRefused(t *testing.T) {
+	f := newFixture(t)
+	for pin, status := range map[string]int{f.server.Pin(): http.StatusOK, "sha256:00": http.StatusBadRequest} {
+		text, err := json.Marshal(depot.RoomRequest{Pin: pin, SignedAt: time.Now(), Until: time.Now().Add(time.Hour), LimitBytes: 1})
+		must(t, err)
+		signature, err := artifact.Sign(text, f.signer, wire.NamespaceRoom)
+		must(t, err)
+		body, err := json.Marshal(depot.SignedRequest{Text: text, Signature: string(signature)})
+		must(t, err)
+		answer := httptest.NewRecorder()
+		f.server.routes().ServeHTTP(answer, httptest.NewRequest(http.MethodPost, depot.PathRooms, bytes.NewReader(body)))
+		if answer.Code != status {
+			t.Errorf("%s: want status %d, got %d", pin, status, answer.Code)
+		}
+	}
+}
+
+func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
+	f := newFixture(t)
+	archive := bytes.Repeat([]byte("0123456789"), depot.FilesPiece/8)
+	files, err := depot.SendFiles(t.Context(), f.room(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive))
+	must(t, err)
+	lost := false
+	for name, c := range map[string]struct {
+		second func(ctx context.Context, link string) ([]byte, error) // gets the second piece
+		err    error
+	}{
+		"lost connection": {func(ctx context.Context, link string) ([]byte, error) {
+			lost = !lost
+			if lost {
+				return nil, depot.ErrUnreachable
+			}
+			return f.Follow(ctx, link)
+		}, nil},
+		"withheld": {func(context.Context, string) ([]byte, error) { return nil, depot.ErrMissing }, depot.ErrMissing},
+		"forged by another machine of the batch": {func(context.Context, string) ([]byte, error) {
+			key, _ := depot.ParseKey(secret.Of(files.Key))
+			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.Files, Number: 1}
+			return o.Seal([]string{key.Reader()}, []byte("evil"), true)
+		}, depot.ErrWrongFiles},
+	} {
+		t.Run(name, func(t *testing.T) {
+			follow := func(ctx context.Context, link string) ([]byte, error) {
+				if strings.HasSuffix(link, "files.1") {
+					return c.second(ctx, link)
+				}
+				return f.Follow(ctx, link)
+			}
+			r, err := depot.ReceiveFiles(t.Context(), follow, files)
+			must(t, err)
+			got, err := io.ReadAll(r)
+			if !errors.Is(err, c.err) || !bytes.HasPrefix(archive, got) || err == nil && len(got) != len(archive) {
+				t.Errorf("want %v, got %d bytes and %v", c.err, len(got), err)
+			}
+		})
+	}
 }
 
 func TestTokenWritesOnlyItsSlot(t *testing.T) {
 	f := newFixture(t)
 	room := f.room(1 << 20)
 	own := newObject()
-	wantStatus(t, f.Put(t.Context(), room.Token(own.Slot), newObject(), nil), http.StatusForbidden)
+	wantStatus(t, f.putWith(room, own.Slot, newObject(), "data"), http.StatusForbidden)
 	own.Stream = "../../x"
 	if f.put(room, own, "data") == nil {
 		t.Error("the depot has accepted a name with dots")
@@ -191,9 +262,8 @@ func TestExpiredObjectsAreRemoved(t *testing.T) {
 }
 
 func TestClientChecksPin(t *testing.T) {
-	place := newFixture(t).Place()
-	place.Pin = "sha256:" + strings.Repeat("0", 64)
-	if err := depot.NewClient(place, proxy.Setting{}, "").Reach(t.Context()); !errors.Is(err, depot.ErrPin) {
+	client := depot.NewClient(newFixture(t).url, "sha256:"+strings.Repeat("0", 64), depot.Route{})
+	if _, err := client.Follow(t.Context(), "/"); !errors.Is(err, depot.ErrPin) {
 		t.Errorf("want a wrong pin, got %v", err)
 	}
 }

@@ -30,7 +30,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if j == nil {
 		return
 	}
-	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
+	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},

@@ -6,12 +6,14 @@ import (
 	"math"
 	"time"
 
+	"fleet.example/fleet/agentd/carry"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -20,6 +22,7 @@ type orderSessions struct {
 	sessions   *session.Manager
 	workspaces *workspace.Manager
 	uploads    *upload.Uploader
+	route      func() depot.Route
 	data       string // the data directory
 }
 
@@ -64,6 +67,7 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
+		Carry:   carry.PlanFor(o, s.route()),
 		Begin:   begin,
 	})
 	if o.Depot != nil {

@@ -6,11 +6,15 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// dialDepot returns a connection to a depot through the machine's proxy.
-func (a *Agent) dialDepot(d *wire.OrderDepot) upload.Storage {
-	var roots string // an https:// proxy may have its certificate from the plane's root
+// depotRoute returns the machine's current way to a depot.
+func (a *Agent) depotRoute() depot.Route {
+	route := depot.Route{Proxy: a.proxy.Load().Setting}
 	if p, _ := a.store.Plane(); p != nil {
-		roots = p.RootsPEM
+		route.ProxyRoots = p.RootsPEM
 	}
-	return depot.NewWriter(d, a.proxy.Load().Setting, roots)
+	return route
+}
+
+func (a *Agent) dialDepot(grant *wire.DepotGrant) upload.Storage {
+	return depot.NewWriter(grant, a.depotRoute())
 }

@@ -95,5 +95,5 @@ func (m *Manager) clearAbandoned(id string) {
 	if group := m.cgroupOf(id); group != "" {
 		cgroup.Kill(group)
 	}
-	os.RemoveAll(filepath.Join(dir, shim.ScriptDir))
+	shim.RemoveWorkFiles(dir)
 }

@@ -81,7 +81,10 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair}
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
-	rec.upload = o.Upload
+	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
+	if len(o.Carry) > 0 {
+		cfg.Carrier = filepath.Join(filepath.Dir(m.Shim), "agentd")
+	}
 	cfg.Input, cfg.Script = o.Input, o.Script
 	cfg.TimeoutS = o.Timeout.Seconds()
 	cfg.Tied = o.ID != ""

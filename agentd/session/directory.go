@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
@@ -150,8 +149,10 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 	}
 	// The record is not synced: a power failure ends the session anyway.
 	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
-	if err == nil && len(r.upload) > 0 {
-		err = os.WriteFile(filepath.Join(dir, shim.UploadFile), r.upload, 0o600)
+	for name, content := range r.files {
+		if err == nil && len(content) > 0 {
+			err = os.WriteFile(filepath.Join(dir, name), content, 0o600)
+		}
 	}
 	if err != nil {
 		os.RemoveAll(dir)

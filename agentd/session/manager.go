@@ -112,7 +112,7 @@ type record struct {
 	Order           string    `json:"order,omitempty"` // the ID of the order that started the session
 	Alone           bool      `json:"alone,omitempty"` // see Order.Alone
 
-	upload []byte // see Order.Upload
+	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
 
 // Manager's methods return these errors, possibly wrapped. The API maps them to error codes.

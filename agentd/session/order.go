@@ -27,6 +27,8 @@ type Order struct {
 	Script []byte
 	// Upload, if it is not empty, is stored as shim.UploadFile before the command starts.
 	Upload []byte
+	// Carry, if it is not empty, is stored as shim.CarryFile, and makes agentd's carrier start the command.
+	Carry []byte
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error

@@ -120,9 +120,11 @@ func (m *Manager) sweepFailed(parent string) {
 	}
 }
 
+// usage returns the size of a session in bytes. An archive that waits for its upload does not count, because it alone can
+// exceed all limits.
 func usage(dir string) (n int64) {
 	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type().IsRegular() {
+		if err == nil && d.Type().IsRegular() && d.Name() != shim.FetchedFile {
 			if st, err := d.Info(); err == nil {
 				n += st.Size()
 			}

@@ -57,9 +57,29 @@ func program(c *Config) (path string, argv []string, err error) {
 	return path, c.Argv, err
 }
 
+// CarryVerb is the command of agentd that transfers an order's files. Its arguments are the session's directory and the
+// order's command.
+const CarryVerb = "carry"
+
+// carried is like program, but puts Config.Carrier before the command. The carrier looks for the command's program
+// itself, because that may be among the files.
+func carried(c *Config) (path string, argv []string, err error) {
+	if c.Carrier == "" {
+		return program(c)
+	}
+	argv = c.Argv
+	if len(c.Script) > 0 {
+		if path, argv, err = scriptCommand(c); err != nil {
+			return "", nil, err
+		}
+		argv[0] = path
+	}
+	return c.Carrier, append([]string{c.Carrier, CarryVerb, c.Dir}, argv...), nil
+}
+
 // start starts the command of a session, in a cgroup of its own if that is possible.
 func start(c *Config) (*command, error) {
-	path, argv, err := program(c)
+	path, argv, err := carried(c)
 	if err != nil {
 		return nil, err
 	}

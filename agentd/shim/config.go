@@ -43,6 +43,7 @@ type Config struct {
 
 	Input    []byte  `json:"input,omitempty"`     // the whole input of the command; clients cannot send more
 	Script   []byte  `json:"script,omitempty"`    // the script to run; Argv then holds its name and arguments
+	Carrier  string  `json:"carrier,omitempty"`   // the path of agentd, if it must start the command: see CarryVerb
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
 	Tied     bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
 }

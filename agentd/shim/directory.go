@@ -24,9 +24,24 @@ const (
 	LockFile   = "lock"
 	ExitFile   = "exit"
 	SpoolDir   = "spool"
-	UploadFile = "upload"   // exists while the output has yet to reach a depot; only agentd reads it
 	StderrFile = "shim.err" // output of a panic in the session host
 )
+
+// Files in the directory of an order's session, if the order has a depot. See the packages upload and carry.
+const (
+	UploadFile  = "upload"  // exists while something has yet to reach the depot
+	CarryFile   = "carry"   // tells the carrier which files travel
+	FilesDir    = "files"   // the files that came with the order, while the session runs
+	PackingFile = "packing" // becomes FetchedFile when it is complete
+	FetchedFile = "fetched" // the archive of the files to fetch, until it is uploaded
+)
+
+// RemoveWorkFiles removes what a session needs only while its command runs.
+func RemoveWorkFiles(dir string) {
+	for _, name := range []string{ScriptDir, CarryFile, FilesDir, PackingFile} {
+		os.RemoveAll(filepath.Join(dir, name))
+	}
+}
 
 // PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf
 // returns Alive.

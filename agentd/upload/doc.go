@@ -1,4 +1,4 @@
-// Package upload copies the output of orders from their sessions to a depot.
+// Package upload copies the output of orders from their sessions to a depot, and then the files to fetch.
 //
 // # Invariants
 //

@@ -59,8 +59,11 @@ func (j *job) run(ctx context.Context) {
 	if err != nil {
 		j.Log.Warn("the output of an order stays on this machine", "order", j.ticket.Order, "session", j.session, "error", err)
 	}
-	if err := os.Remove(j.ticketPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
+	// The ticket goes first. Without its archive, it would tell the depot that nothing was packed.
+	for _, name := range []string{shim.UploadFile, shim.FetchedFile} {
+		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
+		}
 	}
 }
 
@@ -74,7 +77,11 @@ func (j *job) upload(ctx context.Context) error {
 		if err := j.wait(ctx, pause); err != nil {
 			return err
 		}
+		before := j.ticket.Next.Number + j.ticket.NextFetched
 		err := j.sendAvailable(ctx)
+		if j.ticket.Next.Number+j.ticket.NextFetched > before {
+			retries.Reset()
+		}
 		switch {
 		case err == nil && j.ended, hopeless(err), ctx.Err() != nil:
 			return err
@@ -142,6 +149,13 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 	if _, err := os.Lstat(j.ticketPath()); errors.Is(err, fs.ErrNotExist) {
 		return false, errRemoved
 	}
+	if j.ticket.OutputSent {
+		return j.sendFetched(ctx)
+	}
+	return j.sendOutput(ctx)
+}
+
+func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 	stored, err := spool.Open(filepath.Join(j.dir, shim.SpoolDir))
 	if errors.Is(err, fs.ErrNotExist) { // the session has not begun, or a power cut has taken its output
 		stored, err = &spool.Stored{}, nil
@@ -162,8 +176,12 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 		return false, err // the session host may just have deleted old output
 	}
 	size, err := j.put(ctx, t.object(depot.Output, next.Number), part.Body(), next.Last)
-	if err != nil || next.Last {
+	if err != nil {
 		return false, err
+	}
+	if next.Last {
+		t.OutputSent = true
+		return len(t.Depot.Fetch) > 0, nil
 	}
 	t.UsedBytes += depot.Cost(size)
 	t.Next = span{Number: next.Number + 1, From: next.To}
@@ -206,7 +224,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 		return 0, err
 	}
 	if j.storage == nil {
-		j.storage = j.Dial(&d)
+		j.storage = j.Dial(&d.DepotGrant)
 	}
 	return int64(len(data)), j.storage.Put(ctx, o, data)
 }

@@ -17,8 +17,11 @@ type Ticket struct {
 	ExpiresAt time.Time       `json:"expires_at"`
 	Depot     wire.OrderDepot `json:"depot"`
 
-	UsedBytes int64 `json:"used_bytes"` // of the slot's limit, by the objects before Next
+	UsedBytes int64 `json:"used_bytes"` // of depot.OutputLimit, by the objects before Next
 	Next      span  `json:"next"`
+	// OutputSent means that the depot has all output. NextFetched is the number of the next piece of the archive.
+	OutputSent  bool `json:"output_sent,omitempty"`
+	NextFetched int  `json:"next_fetched,omitempty"`
 }
 
 // Format implements fmt.Formatter, because a ticket contains secrets.
@@ -40,6 +43,7 @@ func TicketFor(o *wire.Order) []byte {
 		return nil
 	}
 	t := Ticket{Order: o.ID, Machine: o.Machine, Audience: o.Audience, ExpiresAt: o.ExpiresAt.Time, Depot: *o.Depot}
+	t.Depot.Files = nil
 	return t.encode()
 }
 
@@ -59,7 +63,7 @@ func (t *Ticket) object(stream string, number int) depot.Object {
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
 func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	next := t.Next
-	if t.UsedBytes >= t.Depot.LimitBytes-depot.OutputReserve {
+	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve {
 		if !ended {
 			return false
 		}

@@ -42,15 +42,16 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newMachine(t *testing.T, limit int64) *machine {
+func newMachine(t *testing.T, usedBytes int64) *machine {
 	m := &machine{t: t, dir: t.TempDir()}
 	var err error
 	m.key, err = depot.NewKey()
 	must(t, err)
 	m.spool, err = spool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
 	must(t, err)
-	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, LimitBytes: limit, Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
-	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), TicketFor(&wire.Order{ID: "o", Depot: d}), 0o600))
+	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
+	ticket := Ticket{Order: "o", Depot: *d, UsedBytes: usedBytes}
+	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), ticket.encode(), 0o600))
 	m.start()
 	t.Cleanup(func() {
 		m.stop()
@@ -60,7 +61,7 @@ func newMachine(t *testing.T, limit int64) *machine {
 }
 
 func (m *machine) start() {
-	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.OrderDepot) Storage { return m }, Paused: func() bool { return false }, Log: hclog.NewNullLogger()}
+	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.DepotGrant) Storage { return m }, Paused: func() bool { return false }, Log: hclog.NewNullLogger()}
 	m.uploader.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -147,7 +148,7 @@ func (m *machine) want(uploaded string, pending bool) {
 
 func TestOutputIsUploadedWhileOrderRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, depot.OutputLimit)
+		m := newMachine(t, 0)
 		m.after(time.Minute, func() { m.print("one ") })
 		m.want("one ", true)
 		m.after(0, func() {
@@ -163,7 +164,7 @@ func TestOutputIsUploadedWhileOrderRuns(t *testing.T) {
 
 func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, depot.OutputLimit)
+		m := newMachine(t, 0)
 		m.after(time.Minute, func() {
 			m.print("one ")
 			m.answer = errors.New("connection lost")
@@ -180,7 +181,7 @@ func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
 
 func TestUploadEndsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, depot.OutputLimit)
+		m := newMachine(t, 0)
 		m.after(59*time.Minute, func() { m.answer = errors.New("no route") })
 		m.want("", true)
 		m.after(2*longestRetry, func() {})
@@ -190,7 +191,7 @@ func TestUploadEndsAtDeadline(t *testing.T) {
 
 func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMachine(t, depot.OutputReserve+1)
+		m := newMachine(t, depot.OutputLimit-depot.OutputReserve-1)
 		m.after(time.Minute, func() { m.print("start") })
 		m.after(time.Minute, func() {
 			for range 2 * depot.MaxPart / spool.MaxRecord {

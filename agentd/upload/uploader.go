@@ -25,13 +25,13 @@ type Storage interface {
 }
 
 // atOnce is how many objects are in memory at the same time.
-const atOnce = 4
+const atOnce = 2
 
 // Uploader runs the uploads of a machine. Call Init before any other method.
 type Uploader struct {
 	Sessions Sessions
 	// Dial returns a connection with the machine's current proxy setting. It does not block.
-	Dial func(*wire.OrderDepot) Storage
+	Dial func(*wire.DepotGrant) Storage
 	// Paused reports whether the machine must send nothing now.
 	Paused func() bool
 	Log    hclog.Logger

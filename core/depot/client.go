@@ -6,14 +6,14 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -63,12 +63,12 @@ const (
 
 // Errors that a Client returns.
 var (
-	ErrMissing     = errors.New("the depot does not have the object")
+	ErrMissing     = errors.New("the depot does not have it")
 	ErrUnreachable = errors.New("cannot reach the depot")
 	ErrPin         = errors.New("its certificate does not match the pin")
 )
 
-// Refusal is an answer of the depot with another status than 200.
+// Refusal is an answer of the depot that is not a success.
 type Refusal struct {
 	Status int
 	Text   string // printable
@@ -78,17 +78,22 @@ func (r *Refusal) Error() string {
 	return fmt.Sprintf("the depot refuses: %s (status %d)", r.Text, r.Status)
 }
 
-// Client talks to the built-in depot. It is safe for concurrent use. Its errors contain no token and no object's name.
+// Route says how a computer or a machine reaches a depot.
+type Route struct {
+	Proxy      proxy.Setting
+	ProxyRoots string // see proxy.Setting.Apply
+}
+
+// Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no link.
 type Client struct {
-	place     Place
+	url, pin  string
 	transport *http.Transport
 }
 
-// NewClient returns a client that connects through the proxy. See proxy.Setting.Apply for proxyRoots. The caller must
-// close the client.
-func NewClient(place Place, via proxy.Setting, proxyRoots string) *Client {
+// NewClient returns a client, which the caller must close.
+func NewClient(url, pin string, route Route) *Client {
 	checkPin := func(state tls.ConnectionState) error {
-		if PinOf(state.PeerCertificates[0]) != place.Pin {
+		if PinOf(state.PeerCertificates[0]) != pin {
 			return ErrPin
 		}
 		return nil
@@ -102,96 +107,78 @@ func NewClient(place Place, via proxy.Setting, proxyRoots string) *Client {
 		MaxIdleConnsPerHost:    64,
 		MaxResponseHeaderBytes: 16 << 10,
 		DisableCompression:     true,
-		ExpectContinueTimeout:  2 * time.Second, // a refused upload then costs the machine no data
+		ExpectContinueTimeout:  2 * time.Second,
 	}
-	return &Client{place, via.Apply(transport, proxyRoots)}
+	return &Client{url, pin, route.Proxy.Apply(transport, route.ProxyRoots)}
 }
-
-// Place returns the place of the depot.
-func (c *Client) Place() Place { return c.place }
 
 // Close closes the idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Reach returns an error unless the depot answers and has the right certificate.
-func (c *Client) Reach(ctx context.Context) error {
-	_, err := c.Get(ctx, Object{Slot: RandomSlot(), Stream: Output})
-	if errors.Is(err, ErrMissing) {
-		return nil
-	}
-	return err
-}
-
-// SignRequest returns a request for a room that lasts until the given time. sign() signs in wire.NamespaceRoom.
-func (c *Client) SignRequest(until time.Time, limitBytes int64, sign func(message []byte) ([]byte, error)) (SignedRequest, error) {
-	text, err := json.Marshal(RoomRequest{Pin: c.place.Pin, SignedAt: time.Now().UTC(), Until: until.UTC(), LimitBytes: limitBytes})
-	if err != nil {
-		return SignedRequest{}, err
-	}
-	signature, err := sign(text)
-	return SignedRequest{Text: text, Signature: string(signature)}, err
-}
-
-// MakeRoom asks the depot for a room.
-func (c *Client) MakeRoom(ctx context.Context, request SignedRequest) (Room, error) {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return Room{}, err
-	}
-	text, err := c.do(ctx, http.MethodPost, PathRooms, secret.Text{}, body, maxText)
-	if err != nil {
-		return Room{}, err
-	}
-	if valid, _ := regexp.Match(`^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`, text); !valid {
-		return Room{}, errors.New("the answer of the depot is not a room")
-	}
-	return Room{secret.Of(string(text))}, nil
-}
-
-// Put stores an object. It is safe to repeat.
-func (c *Client) Put(ctx context.Context, token secret.Text, o Object, data []byte) error {
-	_, err := c.do(ctx, http.MethodPut, PathObjects+o.Name(), token, data, maxText)
-	return err
-}
-
-// Get returns an object's bytes, which are not verified yet, or ErrMissing.
-func (c *Client) Get(ctx context.Context, o Object) ([]byte, error) {
-	data, err := c.do(ctx, http.MethodGet, PathObjects+o.Name(), secret.Text{}, nil, MaxObject)
+// Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing.
+func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
+	data, err := c.do(ctx, request{method: http.MethodGet, path: link, limit: MaxObject})
 	if refusal, refused := errors.AsType[*Refusal](err); refused && refusal.Status == http.StatusNotFound {
 		return nil, ErrMissing
 	}
 	return data, err
 }
 
-// do sends one request, and follows no redirect. It cuts off an answer that has more than "limit" bytes.
-func (c *Client) do(ctx context.Context, method, path string, token secret.Text, body []byte, limit int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, TransferWithin)
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, c.place.URL+path, bytes.NewReader(body))
-	if err != nil {
+type request struct {
+	method, path string
+	header       http.Header
+	body         [][]byte // in parts, so that an object is not copied
+	limit        int64    // an answer is cut off after this many bytes
+}
+
+func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) {
+	prepared, err := http.NewRequestWithContext(ctx, r.method, c.url+r.path, nil)
+	if err != nil || !strings.HasPrefix(r.path, "/") || prepared.URL.Scheme != "https" {
 		return nil, errors.New("the URL of the depot is not valid")
 	}
-	if !token.Empty() {
-		request.Header.Set("Authorization", "Bearer "+token.Reveal())
-		request.Header.Set("Expect", "100-continue")
+	maps.Copy(prepared.Header, r.header)
+	for _, part := range r.body {
+		prepared.ContentLength += int64(len(part))
+	}
+	if prepared.ContentLength > 0 {
+		prepared.GetBody = func() (io.ReadCloser, error) {
+			parts := net.Buffers(slices.Clone(r.body))
+			return io.NopCloser(&parts), nil
+		}
+		prepared.Body, _ = prepared.GetBody()
+	}
+	if prepared.ContentLength > 64<<10 {
+		prepared.Header.Set("Expect", "100-continue") // a refused upload then costs the machine no data
+	}
+	return prepared, nil
+}
+
+// do sends one request, and follows no redirect.
+func (c *Client) do(ctx context.Context, r request) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, TransferWithin)
+	defer cancel()
+	prepared, err := c.prepare(ctx, r)
+	if err != nil {
+		return nil, err
 	}
 	// A slow link needs time for the body, which may all be in the kernel's buffer when the wait for the answer begins.
-	silence := time.AfterFunc(answerWithin+TransferWithin*time.Duration(len(body))/MaxPart, cancel)
-	response, err := c.transport.RoundTrip(request)
+	silence := time.AfterFunc(answerWithin+TransferWithin*time.Duration(prepared.ContentLength)/MaxPart, cancel)
+	response, err := c.transport.RoundTrip(prepared)
 	silence.Stop()
 	if err != nil {
 		return nil, c.unreachable(ctx, err)
 	}
 	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
+	if response.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
 		return nil, &Refusal{response.StatusCode, printable.Line(strings.TrimSpace(string(text)))}
 	}
-	data, err := io.ReadAll(io.LimitReader(response.Body, limit))
-	if err != nil {
+	var data bytes.Buffer
+	data.Grow(int(min(max(response.ContentLength, 0), r.limit)) + bytes.MinRead)
+	if _, err := data.ReadFrom(io.LimitReader(response.Body, r.limit)); err != nil {
 		return nil, c.unreachable(ctx, err)
 	}
-	return data, nil
+	return data.Bytes(), nil
 }
 
 func (c *Client) unreachable(ctx context.Context, err error) error {
@@ -203,5 +190,5 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	case !errors.Is(err, ErrPin):
 		err = errors.New(printable.Line(err.Error()))
 	}
-	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.place.URL, err)
+	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
 }

@@ -12,7 +12,10 @@
 // This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
 // of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
 // also what a POST policy of S3 can express. The format does not depend on what a stream contains, or on its direction.
-// The stream Output has bodies of the type Part.
+// The stream Output has bodies of the type Part, and Fetched has the pieces of an archive.
+//
+// The files of a batch are uploaded once, to a slot with a random secret, and are sealed for a key of their own. The
+// orders contain both. A machine gets them through links, which the stream Index lists.
 //
 // # Invariants
 //
@@ -28,6 +31,9 @@
 //     needs no record of the submission.
 //  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH
 //     signature. A machine gets the token for its own slot, and cannot compute another one.
+//  7. A machine accepts only the files that the order's signer sent. The other machines of the batch know the secret of
+//     the slot, so the HMAC does not suffice: the order has the hash of the index, which has the hash of each object.
+//  8. An order with files expires well before its links and its grant.
 //
 // A person who has a machine's address and also controls the depot can forge that machine's output.
 //

@@ -103,7 +103,7 @@ func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
 // Errors that Object.Open returns.
 var (
 	ErrForged    = errors.New("the depot has returned something that the machine did not write for this order")
-	ErrNotReader = errors.New("the output is encrypted for another computer")
+	ErrNotReader = errors.New("it is encrypted for another computer")
 	errDamaged   = errors.New("the machine has written an object that fleet cannot read")
 )
 
@@ -120,7 +120,10 @@ func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) 
 	if err != nil {
 		return nil, false, errDamaged
 	}
-	plain, err := io.ReadAll(r)
+	var opened bytes.Buffer
+	opened.Grow(len(data) + bytes.MinRead)
+	_, err = opened.ReadFrom(r)
+	plain := opened.Bytes()
 	if err != nil || len(plain) == 0 || plain[0] > 1 {
 		return nil, false, errDamaged
 	}

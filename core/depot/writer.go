@@ -2,26 +2,27 @@ package depot
 
 import (
 	"context"
+	"net/http"
 
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 )
 
-// Writer writes to the slot of one order. The caller must close it.
+// Writer writes to one slot. The caller must close it.
 type Writer struct {
 	client *Client
-	token  secret.Text
+	grant  *wire.DepotGrant
 }
 
-// NewWriter returns the writer for an order's depot. See NewClient for the other arguments.
-func NewWriter(d *wire.OrderDepot, via proxy.Setting, proxyRoots string) *Writer {
-	return &Writer{NewClient(Place{URL: d.URL, Pin: d.Pin}, via, proxyRoots), secret.Of(d.Token)}
+// NewWriter returns the writer for a grant.
+func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
+	return &Writer{NewClient(grant.URL, grant.Pin, route), grant}
 }
 
 // Put stores an object. It is safe to repeat.
 func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
-	return w.client.Put(ctx, w.token, o, data)
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
+	_, err := w.client.do(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}, limit: maxText})
+	return err
 }
 
 // Close closes the idle connections.

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"path/filepath"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 )
@@ -83,8 +85,10 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 
 // Depot is a connection to the chosen depot. The caller must close it.
 type Depot struct {
-	*depot.Client
-	Key *depot.Key
+	depot.Storage
+	Place depot.Place
+	Route depot.Route
+	Key   *depot.Key
 }
 
 // OpenDepot returns nil if the person has not chosen a depot. It does not connect yet.
@@ -102,12 +106,29 @@ func (d Dirs) DepotAt(place depot.Place) (*Depot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Depot{depot.NewClient(place, proxy.FromEnv(d.Getenv), ""), key}, nil
+	route := depot.Route{Proxy: proxy.FromEnv(d.Getenv)}
+	return &Depot{depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, route)}, place, route, key}, nil
 }
 
 // Close closes the idle connections. d may be nil.
 func (d *Depot) Close() {
 	if d != nil {
-		d.Client.Close()
+		d.Storage.Close()
 	}
+}
+
+// DepotFault gives an error of a depot its exit code and its hint. It returns other errors unchanged.
+func DepotFault(err error) error {
+	refusal, refused := errors.AsType[*depot.Refusal](err)
+	switch {
+	case errors.Is(err, depot.ErrPin):
+		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("fleet depot serve prints the pin when it starts")
+	case errors.Is(err, depot.ErrUnreachable):
+		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
+	case refused && refusal.Status == http.StatusForbidden:
+		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("ask the depot's operator to add your public key to the file that --signers names")
+	case refused:
+		return fault.New(fault.Refused, "depot_refused", "%w", err)
+	}
+	return err
 }

@@ -55,6 +55,10 @@ type Work struct {
 	InTurn    bool         `json:"in_turn,omitempty"`
 	Repair    bool         `json:"repair,omitempty"`
 	NotBefore time.Time    `json:"not_before,omitzero"`
+	// Files has the absolute paths of --file, and FilesSHA256 the digest of their archive once it is uploaded.
+	Files       []wire.Exact `json:"files,omitempty"`
+	FilesSHA256 string       `json:"files_sha256,omitempty"`
+	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
 	// Until is the end of a window that the person chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`

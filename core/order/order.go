@@ -86,7 +86,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	same := *o
 	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
 	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
-	same.Depot = nil                   // each submission has a room of its own, or none
+	same.Depot = o.Depot.Content()
 	b, err := json.Marshal(same)
 	if err != nil {
 		return nil, err

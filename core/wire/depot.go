@@ -1,21 +1,62 @@
 package wire
 
-// MaxDepotReaders is the maximum length of OrderDepot.Readers.
-const MaxDepotReaders = 256
+import (
+	"slices"
+	"strings"
+)
 
-// OrderDepot tells a machine where to upload the output of an order. It is part of the signed and sealed order, so the
-// plane never sees it. Package depot describes the format of the uploads.
+// Limits of OrderDepot.
+const (
+	MaxDepotReaders = 256
+	MaxOrderFetch   = 256 // paths
+)
+
+// OrderDepot tells a machine where to upload the output of an order, and which files travel with it. It is part of the
+// signed and sealed order, so the plane never sees it. Package depot describes the format of the objects.
 type OrderDepot struct {
-	URL string `json:"url"`
-	Pin string `json:"pin"` // sha256:HEX, the digest of the depot's public key
-	// Token lets the machine write the objects of this order, and no others.
-	Token      string     `json:"token"`
-	Readers    []string   `json:"readers"`     // the public age keys for which the machine seals the objects
-	LimitBytes int64      `json:"limit_bytes"` // for all objects of the order together
-	Until      HashedTime `json:"until"`       // from this time on, the depot neither accepts nor keeps the objects
+	DepotGrant
+	Readers []string `json:"readers"` // the public age keys for which the machine seals the objects
+	// Files, if set, are downloaded before the command starts.
+	Files *OrderFiles `json:"files,omitempty"`
+	// Fetch has the paths that are uploaded after the command. They are relative to its working directory.
+	Fetch []Exact `json:"fetch,omitempty"`
+}
+
+// DepotGrant is the right to write the objects of one slot, and no others.
+type DepotGrant struct {
+	URL   string     `json:"url"`
+	Pin   string     `json:"pin"` // sha256:HEX, the digest of the depot's public key
+	Token string     `json:"token"`
+	Until HashedTime `json:"until"` // from this time on, the depot neither accepts nor keeps the objects
+}
+
+// OrderFiles describes the files that a person has put into a depot for a whole batch.
+type OrderFiles struct {
+	Secret      string `json:"secret"`       // names the slot, and authenticates its objects
+	Key         string `json:"key"`          // the private age key that opens them
+	Index       string `json:"index"`        // the path and query, at DepotGrant.URL, of the list of the objects
+	IndexSHA256 string `json:"index_sha256"` // of that object, in hexadecimal
+	SizeBytes   int64  `json:"size_bytes"`   // of the archive
+	// SHA256 is the digest of the archive. Unlike the other fields, it is the same for each upload of the same files.
+	SHA256 string `json:"sha256"`
 }
 
 func (d *OrderDepot) valid() bool {
 	hasReaders := len(d.Readers) > 0 && len(d.Readers) <= MaxDepotReaders
-	return hasReaders && d.URL != "" && d.Pin != "" && d.Token != "" && d.LimitBytes > 0 && !d.Until.IsZero()
+	noPath := func(path Exact) bool { return path == "" || strings.ContainsRune(string(path), 0) }
+	validPaths := len(d.Fetch) <= MaxOrderFetch && !slices.ContainsFunc(d.Fetch, noPath)
+	return hasReaders && validPaths && d.URL != "" && d.Pin != "" && d.Token != "" && !d.Until.IsZero()
+}
+
+// Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs
+// between two submissions of the same order. d may be nil.
+func (d *OrderDepot) Content() *OrderDepot {
+	if d == nil || d.Files == nil && len(d.Fetch) == 0 {
+		return nil
+	}
+	content := &OrderDepot{Fetch: d.Fetch}
+	if d.Files != nil {
+		content.Files = &OrderFiles{SHA256: d.Files.SHA256}
+	}
+	return content
 }

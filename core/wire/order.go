@@ -64,7 +64,7 @@ type Order struct {
 	// returns true.
 	Repair    bool       `json:"repair,omitempty"`
 	NotBefore HashedTime `json:"not_before,omitzero"` // the machine does not start the order before this time
-	// Depot, if set, gets a copy of the output. A failed upload does not change the order's result.
+	// Depot, if set, gets a copy of the output, and carries files. A failed upload does not change the order's result.
 	Depot *OrderDepot `json:"depot,omitempty"`
 
 	SignedAt  HashedTime `json:"signed_at"`

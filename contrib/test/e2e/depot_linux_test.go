@@ -95,6 +95,57 @@ func (w *world) followsThroughDepot(h *lab.Host) {
 	}
 }
 
+func (w *world) wantFile(name, content string) {
+	w.t.Helper()
+	if got, err := os.ReadFile(filepath.Join(w.dir, name)); string(got) != content {
+		w.t.Errorf("%s: want %d bytes, got %.40q (%d bytes), %v", name, len(content), got, len(got), err)
+	}
+}
+
+// carriesFiles sends a file of several objects to a script, and fetches what the script makes of it.
+func (w *world) carriesFiles() {
+	w.t.Helper()
+	content := strings.Repeat("confidential file\n", 300_000)
+	data := w.saveScript("data", content)
+	script := w.saveScript("copy.sh", `mkdir result; cp "$FLEET_FILES/data" result/copy; ln -s /etc/passwd result/link; cat; exit 6`)
+	args := []string{"run", "kiosk", "--id", "carry", "--file", data, "--fetch", "result", "--script", script, "-i"}
+	for range 2 { // the repetition finds the same order
+		if r := w.input("input\n", "fleet", args...); r.exit != 6 || r.out != "input\n" {
+			w.t.Fatalf("want the input and the exit code of the script, got %s", r)
+		}
+	}
+	r := w.run("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
+	if r.exit != 0 || !strings.Contains(r.out+r.err, "1 file in") || !strings.Contains(r.err, "skipped: result/link") {
+		w.t.Errorf("want one file and a skipped link, got %s", r)
+	}
+	w.wantFile("fetched/kiosk/result/copy", content)
+	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
+
+	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")
+	w.fails(3, "could not pack everything", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
+	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "1s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 60")
+	w.must("fleet", "order", "output", "cut", "--to", w.dir+"/cut")
+	w.wantFile("cut/kiosk/log", "so far\n")
+}
+
+func (w *world) retriesWithFiles(h *lab.Host) {
+	w.t.Helper()
+	const program = "#!/bin/sh\ncat ~/ready\n"
+	tool := w.saveScript("tool", program)
+	if err := os.Chmod(tool, 0o700); err != nil {
+		w.t.Fatal(err)
+	}
+	w.fails(1, "ready", "run", "kiosk", "--id", "tool", "--file", tool, "--", "./tool")
+	w.sh(h, "dana", "echo yes >ready")
+	w.saveScript("tool", "changed")
+	w.fails(2, "have changed", "order", "retry", "tool")
+	w.saveScript("tool", program)
+	if out := w.must("fleet", "order", "retry", "tool", "--wait"); out != "yes\n" {
+		w.t.Errorf("want the output of the tool, got %q", out)
+	}
+	w.nothing(h, "dana", "find . -name tool -o -name carry")
+}
+
 // startsDepotUnit follows the guide's steps for the service on a host.
 func (w *world) startsDepotUnit(h *lab.Host) {
 	w.t.Helper()
@@ -124,6 +175,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	h := w.hostWithoutLink("kiosk")
 	w.fails(7, "see fleet help depot", "run", "kiosk", "--id", "before", "--", "sh", "-c", "echo left behind; exit 7")
 	w.fails(5, "see fleet help depot", "order", "output", "before")
+	w.fails(9, "need a depot", "run", "kiosk", "--fetch", "x", "--", "true")
 	use, stop := w.startDepot()
 	w.fails(9, "does not match the pin", "depot", "use", use[2], "--pin", w.pin)
 	w.fails(5, "no depot is chosen", "depot", "show")
@@ -148,6 +200,8 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 		}
 	})
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
+	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
+	t.Run("files in a retry", func(t *testing.T) { w.as(t).retriesWithFiles(h) })
 	t.Run("further order", func(t *testing.T) {
 		w := w.as(t)
 		var order wire.OrderRecord
@@ -160,11 +214,12 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	})
 	t.Run("depot down and reboot", func(t *testing.T) {
 		w := w.as(t)
-		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--", "sh", "-c", "until rm go 2>/dev/null; do sleep 0.1; done; echo survived")
+		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--fetch", "kept", "--", "sh", "-c", "until rm go 2>/dev/null; do sleep 0.1; done; echo survived | tee kept")
 		stop()
 		w.sh(h, "dana", "touch go")
 		w.must("fleet", "order", "wait", "later")
 		w.fails(4, "the output of this batch stays on the machines", "run", "kiosk", "--", "sh", "-c", "exit 4")
+		w.fails(7, "nothing was submitted", "run", "kiosk", "--fetch", "x", "--", "true")
 		if err := errors.Join(h.PowerCut(t.Context()), h.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}
@@ -176,6 +231,8 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 		}
 		return nil
 	})
+	w.must("fleet", "order", "output", "later", "--to", w.dir+"/later")
+	w.wantFile("later/kiosk/kept", "survived\n")
 	t.Run("unit", func(t *testing.T) { w.as(t).startsDepotUnit(h) })
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/depot")
 	w.must("fleet", "depot", "forget")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"fleet.example/fleet/core/backoff"
@@ -44,11 +45,13 @@ const (
 	uploadWithin = 15 * time.Second
 	// settledAfter is the time after an order's end from which fleet does not wait for an upload at all.
 	settledAfter = 2 * time.Minute
+	// pieceWithin replaces both for an archive that has begun to arrive, because its objects are large.
+	pieceWithin = 2 * time.Minute
 	// recordEvery is how often fleet asks the plane about an order while no output arrives.
 	recordEvery = 3 * time.Second
 )
 
-// ErrNotUploaded means that the depot lacks all or the rest of an order's output.
+// ErrNotUploaded means that the depot lacks all or the rest of a stream.
 var ErrNotUploaded = errors.New("it may be on its way, or it stays on the machine")
 
 // address returns the zero value if the depot cannot have output of the machine. d may be nil.
@@ -104,10 +107,32 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 	}
 }
 
+// Fetched returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
+func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.Reader, error) {
+	stream, err := d.begin(ctx, machine, id, depot.Fetched)
+	if err != nil {
+		return nil, err
+	}
+	return depot.Concatenate(func() ([]byte, bool, error) { return stream.read(ctx) }), nil
+}
+
+// patience returns how long fleet waits for the next object once it is due.
+func (d *download) patience() time.Duration {
+	switch {
+	case d.next.Stream == depot.Fetched && d.next.Number > 0:
+		return pieceWithin
+	case d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
+		return 0
+	}
+	return uploadWithin
+}
+
 // read waits for the next object.
 func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
 	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
-	deadline := time.Now().Add(uploadWithin)
+	due := time.Now()
+	// The first object of the output comes when the order starts. Its absence shows an order without a depot.
+	awaitsOrder := d.next.Number > 0 || d.next.Stream != depot.Output
 	for {
 		data, err := d.Storage.Get(ctx, d.next)
 		if err == nil {
@@ -116,14 +141,13 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return body, last, err
 		}
 		missing := errors.Is(err, depot.ErrMissing)
-		if missing && d.next.Number > 0 && d.runs(ctx) {
-			deadline = time.Now().Add(uploadWithin)
+		if missing && awaitsOrder && d.runs(ctx) {
+			due = time.Now()
 		}
-		settled := d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, ctx.Err()
-		case !errors.Is(err, depot.ErrPin) && !settled && time.Now().Before(deadline):
+		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.patience():
 		case !missing:
 			return nil, false, err
 		case d.next.Number == 0:

@@ -17,11 +17,11 @@ import (
 func depotCommand(b Build) *command.Command {
 	return &command.Command{
 		Name:    "depot",
-		Summary: "get the output of machines that SSH does not reach",
+		Summary: "exchange output and files with machines that SSH does not reach",
 		Help: `A depot is storage that you and your machines both reach by outbound HTTPS. Machines upload the
 output of their orders to it, encrypted for your computer. fleet run and fleet order output read
 it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
-of the depot.
+of the depot. It also carries the files of fleet run --file and --fetch.
 
 Run fleet depot serve on a server, and then the command that it prints on your computer.`,
 		Yields: true,
@@ -61,7 +61,7 @@ func runDepotShow(_ context.Context, c *command.Call) error {
 }
 
 func printDepot(c *command.Call, d *operator.Depot) error {
-	doc := depotDoc{Schema: schemaDepot, URL: d.Place().URL, Pin: d.Place().Pin, Reader: d.Key.Reader()}
+	doc := depotDoc{Schema: schemaDepot, URL: d.Place.URL, Pin: d.Place.Pin, Reader: d.Key.Reader()}
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}

@@ -2,8 +2,6 @@ package host
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"time"
 
 	"fleet.example/fleet/core/cli/submit"
@@ -65,7 +63,7 @@ func (opts *depotUseOptions) run(ctx context.Context, e *env, c *command.Call) e
 	}
 	defer d.Close()
 	if err := testDepot(ctx, c, d, &key); err != nil {
-		return explainDepot(err)
+		return operator.DepotFault(err)
 	}
 	if err := dirs.KeepDepot(place); err != nil {
 		return err
@@ -76,7 +74,7 @@ func (opts *depotUseOptions) run(ctx context.Context, e *env, c *command.Call) e
 // testDepot does what a submission, a machine and a reader do.
 func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key submit.Key) error {
 	// The depot accepts a clock that is an hour behind its own.
-	room, err := submit.MakeRoom(ctx, c.Notef, d, key, time.Now().Add(2*time.Hour), depot.MaxObject)
+	room, err := submit.Reserve(ctx, c, d, key, time.Now().Add(2*time.Hour), depot.MaxObject)
 	if err != nil {
 		return err
 	}
@@ -87,28 +85,18 @@ func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key subm
 	if err != nil {
 		return err
 	}
-	if err := d.Put(ctx, room.Token(object.Slot), object, data); err != nil {
+	grant, err := room.Grant(object.Slot)
+	if err != nil {
+		return err
+	}
+	writer := depot.NewWriter(&grant, d.Route)
+	defer writer.Close()
+	if err := writer.Put(ctx, object, data); err != nil {
 		return err
 	}
 	if data, err = d.Get(ctx, object); err != nil {
 		return err
 	}
 	_, _, err = object.Open(d.Key, data)
-	return err
-}
-
-// explainDepot gives an error of a depot its exit code and its hint.
-func explainDepot(err error) error {
-	refusal, refused := errors.AsType[*depot.Refusal](err)
-	switch {
-	case errors.Is(err, depot.ErrPin):
-		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("fleet depot serve prints the pin when it starts")
-	case errors.Is(err, depot.ErrUnreachable):
-		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
-	case refused && refusal.Status == http.StatusForbidden:
-		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("ask the depot's operator to add your public key to the file that --signers names")
-	case refused:
-		return fault.New(fault.Refused, "depot_refused", "%w", err)
-	}
 	return err
 }

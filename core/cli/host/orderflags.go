@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -23,6 +25,7 @@ type orderOptions struct {
 	idSet, replacesSet bool
 	script             string
 	scriptSet          bool
+	files, fetch       []string
 	alone, repair      bool
 	place              reach.Place
 	values             valueOptions
@@ -42,6 +45,8 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 	return slices.Concat(
 		command.Flags{
 			o.scriptFlag(),
+			command.Strings(&o.files, "file", "bring the local file or directory `PATH` to the machine, through the depot"),
+			command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, for fleet order output --to"),
 			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").WasSet(&o.idSet),
 			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").WasSet(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
@@ -72,6 +77,10 @@ func (o *orderOptions) check() error {
 		return fault.Usagef("--script - reads standard input, so -i and --env-file - cannot")
 	case o.timeout > 0 && o.timeout < time.Second:
 		return fault.Usagef("--timeout must be at least 1s")
+	case slices.Contains(o.files, "") || slices.Contains(o.fetch, ""):
+		return fault.Usagef("--file and --fetch need a path")
+	case len(o.fetch) > wire.MaxOrderFetch:
+		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetch), wire.MaxOrderFetch)
 	case o.repair && o.alone:
 		return fault.Usagef("--repair and --alone exclude each other")
 	}
@@ -92,6 +101,9 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (submit.Job, error) {
 	if err != nil {
 		return job, err
 	}
+	if err := o.addPaths(&job.Work); err != nil {
+		return job, err
+	}
 	if o.scriptSet {
 		if job.Work.Script, err = readScript(c, o.script); err != nil {
 			return job, err
@@ -110,11 +122,31 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (submit.Job, error) {
 	return job, nil
 }
 
+// addPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
+func (o *orderOptions) addPaths(work *operator.Work) error {
+	for _, path := range o.files {
+		whole, err := filepath.Abs(path)
+		if err == nil {
+			_, err = os.Stat(path)
+		}
+		if err != nil {
+			return fault.Usagef("cannot use --file: %w", err)
+		}
+		work.Files = append(work.Files, wire.Exact(whole))
+	}
+	for _, path := range o.fetch {
+		work.Fetch = append(work.Fetch, wire.Exact(path))
+	}
+	return nil
+}
+
 // newFlag returns the first given flag that a plane without batches cannot serve, or "".
 func (o *orderOptions) newFlag() string {
 	switch {
 	case o.scriptSet:
 		return "--script"
+	case len(o.files) > 0 || len(o.fetch) > 0:
+		return "--file and --fetch"
 	case o.repair:
 		return "--repair"
 	case o.window.notBeforeSet:

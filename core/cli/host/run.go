@@ -37,6 +37,10 @@ SSH, or else from a depot (fleet help depot). The orders of absent, blocked and 
 stay at the plane. An interrupt ends only the waiting. fleet order wait, show, cancel and retry
 take the ID of the batch.
 
+--file and --fetch need a depot, can be repeated, and carry up to 2 GiB each. The files arrive in
+a private directory, $FLEET_FILES, which is removed at the end. The command starts there, unless
+--dir or -w is given. If they do not arrive, the exit code is 125.
+
 The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
 --parallel, --max-failed N starts on N machines, and allows one more for each success. An absent
 machine takes no place. One that goes silent counts as failed until it reports.
@@ -119,6 +123,9 @@ func runRun(ctx context.Context, e *env, c *command.Call, via reach.Reach, opts 
 	members, err := o.submitBatch(ctx, submit.Request{Batch: batch, Pacing: opts.pacing.value(), Needs: "fleet run", Jobs: []submit.Job{job}})
 	if err != nil {
 		return err
+	}
+	if len(opts.fetch) > 0 && !c.WantsJSON() {
+		c.Notef("fleet: to store the fetched files: fleet order output %s --to DIR", command.Quote(batch))
 	}
 	return o.follow(ctx, batch, members, selection.Many(), opts.detach)
 }

@@ -7,7 +7,6 @@ import (
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
@@ -64,9 +63,9 @@ func (r outputReader) explain(err error, one *fanout.One, order string) error {
 		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithHint("the machine keeps trying until a week after the order's expiry time\nto get the output that stays on it: %s", again)
-	case errors.Is(err, depot.ErrUnreachable):
-		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
-	case r.depot != nil || f.Code != "no_destination" && f.Exit != fault.Unreachable:
+	case r.depot != nil:
+		return operator.DepotFault(err)
+	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
 		return err
 	case f.Hint == "":
 		return f.WithHint("%s", follow.DepotAdvice)

@@ -18,6 +18,7 @@ import (
 )
 
 func orderOutputCommand(via reach.Reach) *command.Command {
+	var to string
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
 		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
 the command still runs, fleet follows its output until the end. An interrupt ends only this
@@ -26,18 +27,25 @@ command.
 For a batch, each line starts with the name of its machine. fleet skips the orders that have
 not started. The exit code is 3 if it cannot get the output of some machines.
 
+With --to, fleet prints no output. It stores the files that --fetch has brought back, in a new
+directory DIR/MACHINE for each machine.
+
 With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
 that of other sessions: see fleet help attach.`,
-		Run: func(ctx context.Context, c *command.Call) error { return runOrderOutput(ctx, c, via) }}
+		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`")},
+		Run:   func(ctx context.Context, c *command.Call) error { return runOrderOutput(ctx, c, via, to) }}
 }
 
-func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach) error {
+func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach, to string) error {
 	ref, err := parseReference(c.Arg(0))
 	if err != nil {
 		return err
 	}
 	r := outputReader{via: via, depot: OpenDepot(c)}
 	defer r.depot.Close()
+	if to != "" {
+		return r.storeFetched(ctx, c, c.Arg(0), to)
+	}
 	if ref.machine != "" {
 		return r.onMachine(ctx, c, ref)
 	}
@@ -148,16 +156,25 @@ func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Mac
 	return err
 }
 
-func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *Finder, found *Found) error {
+// startedOrders returns the orders that have started, or an error if there is none.
+func startedOrders(c *command.Call, found *Found) ([]wire.OrderRecord, error) {
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
 	switch skipped := len(found.Orders) - len(started); {
 	case len(started) > 0 && skipped > 0:
 		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
-		return fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithHint("fleet order wait %s", command.Quote(found.Name))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithHint("fleet order wait %s", command.Quote(found.Name))
 	default:
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
+	}
+	return started, nil
+}
+
+func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *Finder, found *Found) error {
+	started, err := startedOrders(c, found)
+	if err != nil {
+		return err
 	}
 	machines, err := finder.Machines(started)
 	if err != nil {

@@ -82,6 +82,9 @@ type Plan struct {
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
 // the request.
 func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
+	if err := s.checkDepot(r.Jobs); err != nil {
+		return nil, err
+	}
 	p := &Plan{by: s, request: r}
 	for i := range r.Jobs {
 		for _, m := range r.Jobs[i].Machines {

@@ -9,7 +9,7 @@
 //     lies, a machine refuses its order, or gets a form of it that does the same.
 //   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
 //     afterwards, because a refused ID may belong to another command.
-//   - An order for an older agent has no depot. A depot that fails costs the other orders only their upload.
+//   - An order for an older agent has no depot. If the depot fails, an order without files is submitted without it.
 //
 // The package must not link SSH, and must not know how a command line looks or how results are shown.
 package submit

@@ -2,75 +2,124 @@ package submit
 
 import (
 	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
 	"time"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/wire"
 )
 
-const (
-	// outputLife is how long a depot accepts and keeps output after the order's expiry time.
-	outputLife = 7 * 24 * time.Hour
-	// depotWithin is how long a submission waits for each answer of the depot.
-	depotWithin = 5 * time.Second
-)
+// outputLife is how long a depot accepts and keeps objects after the order's expiry time.
+const outputLife = 7 * 24 * time.Hour
 
-// MakeRoom makes room in a depot with one signature. A person is asked to touch the key only if the depot answers.
-func MakeRoom(ctx context.Context, notef func(string, ...any), d *operator.Depot, key Key, until time.Time, limitBytes int64) (depot.Room, error) {
+// Reserve makes room in a depot, with at most one signature.
+func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, until time.Time, limitBytes int64) (depot.Reservation, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
-		return depot.Room{}, err
+		return nil, err
 	}
-	if touch {
-		within, cancel := context.WithTimeout(ctx, depotWithin)
-		defer cancel()
-		if err := d.Reach(within); err != nil {
-			return depot.Room{}, err
+	sign := func(message []byte) ([]byte, error) {
+		if touch {
+			c.Notef("touch your security key to make room in the depot")
 		}
-		notef("touch your security key to make room in the depot")
+		return key.Sign(message, wire.NamespaceRoom)
 	}
-	request, err := d.SignRequest(until, limitBytes, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceRoom) })
-	if err != nil {
-		return depot.Room{}, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, depotWithin)
-	defer cancel()
-	return d.MakeRoom(ctx, request)
+	return d.Reserve(ctx, depot.Need{Until: until, LimitBytes: limitBytes, Sign: sign, Touch: touch})
 }
 
-// addDepot lets the orders of the entries upload their output. The orders work without it, so a failure is only a note.
-func (p *Plan) addDepot(ctx context.Context, entries []*Entry) {
+// carriesFiles reports whether the job cannot run without a depot.
+func (j *Job) carriesFiles() bool { return len(j.Work.Files) > 0 || len(j.Work.Fetch) > 0 }
+
+// checkDepot returns an error if a job needs a depot, and the person has none.
+func (s *Submitter) checkDepot(jobs []Job) error {
+	if s.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
+		return nil
+	}
+	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithHint("fleet help depot")
+}
+
+// addDepot gives the orders of the entries their part of the depot. If no files travel, the orders work without it, and
+// a failure is only a note.
+func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
 	s := p.by
 	if s.Depot == nil || len(entries) == 0 {
-		return
+		return nil
 	}
-	var until time.Time
-	for _, e := range entries {
-		if end := e.order.ExpiresAt.Add(outputLife); end.After(until) {
-			until = end
-		}
+	withFiles := slices.ContainsFunc(entries, func(e *Entry) bool { return e.job.carriesFiles() })
+	err := s.grant(ctx, entries, withFiles)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil && withFiles:
+		return fmt.Errorf("%w; nothing was submitted", operator.DepotFault(err))
+	case err != nil:
+		s.Call.Notef("fleet: %s; the output of this batch stays on the machines", err)
 	}
-	room, err := MakeRoom(ctx, s.Call.Notef, s.Depot, s.Key, until, depot.OutputLimit)
+	return nil
+}
+
+func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
+	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
+	limit := int64(depot.OutputLimit)
+	if withFiles {
+		limit += depot.FilesLimit
+	}
+	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, latest.order.ExpiresAt.Add(outputLife), limit)
 	if err != nil {
-		if ctx.Err() == nil {
-			s.Call.Notef("fleet: %s; the output of this batch stays on the machines", err)
-		}
-		return
+		return err
 	}
-	place := s.Depot.Place()
 	readers := []string{s.Depot.Key.Reader()}
+	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
+		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
+			if files[e.job], err = s.sendFiles(ctx, room, &e.job.Work); err != nil {
+				return err
+			}
+		}
 		o := e.order
-		o.Depot = &wire.OrderDepot{
-			URL:        place.URL,
-			Pin:        place.Pin,
-			Token:      room.Token(depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)).Reveal(),
-			Readers:    readers,
-			LimitBytes: depot.OutputLimit,
-			Until:      wire.HashedTime{Time: until},
+		grant, err := room.Grant(depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time))
+		if err != nil {
+			return err
+		}
+		o.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
+	}
+	return nil
+}
+
+// sendFiles uploads the files of a job, and records their digest. In a retry, they must have the recorded digest.
+func (s *Submitter) sendFiles(ctx context.Context, room depot.Reservation, work *operator.Work) (*wire.OrderFiles, error) {
+	archive, packed := io.Pipe()
+	var packing sync.WaitGroup
+	defer packing.Wait()
+	defer archive.Close()
+	packing.Go(func() { packed.CloseWithError(pack(packed, work.Files)) })
+	files, err := depot.SendFiles(ctx, room, s.Depot.Route, archive)
+	if err != nil {
+		return nil, fmt.Errorf("cannot upload the files: %w", err)
+	}
+	if work.FilesSHA256 != "" && work.FilesSHA256 != files.SHA256 {
+		return nil, fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
+	}
+	work.FilesSHA256 = files.SHA256
+	return files, nil
+}
+
+func pack(w io.Writer, paths []wire.Exact) error {
+	packer := parcel.NewPacker(w)
+	packer.Links = true
+	for _, path := range paths {
+		if err := packer.Add(string(path)); err != nil {
+			return err
 		}
 	}
+	return packer.Close()
 }
 
 // Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,

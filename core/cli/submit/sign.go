@@ -52,8 +52,7 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 	if err != nil {
 		return err
 	}
-	p.addDepot(ctx, together)
-	if err := ctx.Err(); err != nil {
+	if err := p.addDepot(ctx, together); err != nil {
 		return err
 	}
 	for _, e := range entries {

@@ -39,6 +39,8 @@ func withSuffix(id, suffix string) string {
 // needsNewAgent returns the flags for which an older agent has no equivalent, or "".
 func (j *Job) needsNewAgent() string {
 	switch {
+	case j.carriesFiles():
+		return "--file or --fetch"
 	case j.Work.Repair:
 		return "--repair"
 	case !j.Work.NotBefore.IsZero():

@@ -1,0 +1,65 @@
+package carry
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/wire"
+)
+
+// fits returns an error unless a directory's file system has space for "size" bytes, and for as many again up to 256 MiB.
+func fits(dir string, size int64) error {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil || st.Blocks == 0 { // a file system without a limit reports no blocks
+		return nil
+	}
+	free := int64(uint64(st.Bavail) * uint64(st.Bsize))
+	if needed := size + min(size, 256<<20); free < needed {
+		return fmt.Errorf("the agent's disk has %d MiB free, and %d MiB are needed", free>>20, needed>>20+1)
+	}
+	return nil
+}
+
+// pack writes the archive of the files to fetch, and prints what it cannot pack.
+func pack(dir string, paths []wire.Exact, stderr io.Writer) {
+	failed := func(err error) { fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err) }
+	unfinished := filepath.Join(dir, shim.PackingFile)
+	err := writeArchive(unfinished, paths, failed)
+	if err == nil {
+		err = os.Rename(unfinished, filepath.Join(dir, shim.FetchedFile))
+	}
+	if err != nil {
+		failed(err)
+	}
+}
+
+func writeArchive(path string, paths []wire.Exact, failed func(error)) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriterSize(file, 256<<10)
+	packer := parcel.NewPacker(buffered)
+	packer.Failed = failed
+	packer.Fits = func(size int64) error { return fits(path, size) }
+	for _, path := range paths {
+		if err = packer.Add(string(path)); err != nil {
+			break
+		}
+	}
+	if errors.Is(err, parcel.ErrTooLarge) {
+		err = packer.Fail(err)
+	}
+	if err == nil {
+		err = errors.Join(packer.Close(), buffered.Flush())
+	}
+	return errors.Join(err, file.Close())
+}

@@ -1,0 +1,113 @@
+package ordercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/cli/follow"
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
+)
+
+// fetchedAtOnce limits the downloads, because each holds an object in memory.
+const fetchedAtOnce = 2
+
+// storeFetched runs fleet order output --to.
+func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, dir string) error {
+	if r.depot == nil {
+		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithHint("fleet help depot")
+	}
+	finder, err := Connect(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, word)
+	if err != nil {
+		return err
+	}
+	started, err := startedOrders(c, found)
+	if err != nil {
+		return err
+	}
+	machines, err := finder.Machines(started)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	source := follow.NewDepot(r.depot, finder.Client, finder.Plane)
+	ids := map[string]string{}
+	namesakes := map[string]int{}
+	for _, o := range started {
+		ids[o.Machine] = o.ID
+		namesakes[o.MachineName]++
+	}
+	turns := make(chan struct{}, fetchedAtOnce)
+	storeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		turns <- struct{}{}
+		defer func() { <-turns }()
+		name := one.Name
+		if namesakes[name] > 1 || !isPlainName(name) {
+			name = one.ID
+		}
+		if !isPlainName(name) {
+			return fanout.Outcome{}, errors.New("the plane has sent an invalid machine ID")
+		}
+		words, err := storeOnMachine(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
+		return fanout.Outcome{Words: words}, operator.DepotFault(err)
+	}
+	return fanout.Spec{}.List().Each(ctx, c, machines, storeOne, nil)
+}
+
+// isPlainName reports whether a text from the plane can name a directory.
+func isPlainName(name string) bool { return wire.IsOrderID(name) }
+
+// storeOnMachine creates the directory with one machine's files. It appears only after the whole archive has arrived.
+func storeOnMachine(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
+	if operator.Exists(dir) {
+		return "", fault.New(fault.Refused, wire.CodeConflict, "%s exists already", dir).WithHint("remove it, or choose another directory with --to")
+	}
+	if !source.Reaches(one.Machine) {
+		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").WithHint("fleet help host audience")
+	}
+	archive, err := source.Fetched(ctx, one.ID, order)
+	if err != nil {
+		return "", err
+	}
+	unfinished, err := os.MkdirTemp(filepath.Dir(dir), ".fleet-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(unfinished)
+	contents, err := parcel.Unpack(archive, unfinished, false)
+	if errors.Is(err, follow.ErrNotUploaded) {
+		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).WithHint("only an order with --fetch uploads files; a large upload may need more time")
+	}
+	if err != nil {
+		return "", err
+	}
+	if len(contents.Failed) == 0 || contents.Files > 0 {
+		if err := os.Rename(unfinished, dir); err != nil {
+			return "", err
+		}
+	}
+	if len(contents.Skipped) > 0 {
+		one.Notef("fleet: %s: links and special files were skipped: %s", one.Label(), strings.Join(contents.Skipped, ", "))
+	}
+	words = fmt.Sprintf("%s in %s", view.Count(contents.Files, "file", "files"), dir)
+	if len(contents.Failed) > 0 {
+		return "", fmt.Errorf("stored %s, but the machine could not pack everything: %s", words, strings.Join(contents.Failed, "; "))
+	}
+	return words, nil
+}

@@ -1,0 +1,68 @@
+package depot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"regexp"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// BuiltIn is the Storage for the built-in depot.
+type BuiltIn struct{ *Client }
+
+// Get implements Storage.
+func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
+	return b.Follow(ctx, PathObjects+o.Name())
+}
+
+// Reserve implements Storage.
+func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
+	if need.Touch {
+		within, cancel := context.WithTimeout(ctx, reserveWithin)
+		defer cancel()
+		if _, err := b.Get(within, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
+			return nil, err
+		}
+	}
+	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes})
+	if err != nil {
+		return nil, err
+	}
+	signature, err := need.Sign(text)
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, reserveWithin)
+	defer cancel()
+	room, err := b.do(ctx, request{method: http.MethodPost, path: PathRooms, body: [][]byte{body}, limit: maxText})
+	if err != nil {
+		return nil, err
+	}
+	if valid, _ := regexp.Match(`^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`, room); !valid {
+		return nil, errors.New("the answer of the depot is not a room")
+	}
+	return &builtInRoom{b.Client, Room{secret.Of(string(room))}, need.Until.UTC()}, nil
+}
+
+type builtInRoom struct {
+	client *Client
+	room   Room
+	until  time.Time
+}
+
+func (r *builtInRoom) Until() time.Time { return r.until }
+
+func (r *builtInRoom) Grant(slot Slot) (wire.DepotGrant, error) {
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.room.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
+}
+
+func (r *builtInRoom) Link(o Object) (string, error) { return PathObjects + o.Name(), nil }

@@ -1,0 +1,98 @@
+package parcel
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func packed(t *testing.T, path string) []byte {
+	var archive bytes.Buffer
+	packer := NewPacker(&archive)
+	packer.Links = true
+	must(t, errors.Join(packer.Add(path), packer.Close()))
+	return archive.Bytes()
+}
+
+func TestSameFilesGiveSameArchive(t *testing.T) {
+	from := filepath.Join(t.TempDir(), "app")
+	must(t, os.MkdirAll(from+"/bin", 0o755))
+	must(t, os.WriteFile(from+"/bin/tool", []byte("content"), 0o755))
+	must(t, os.Symlink("bin/tool", from+"/link"))
+	archive := packed(t, from)
+	must(t, os.Chtimes(from+"/bin/tool", time.Time{}, time.Unix(1000, 0)))
+	if !bytes.Equal(packed(t, from+"/."), archive) {
+		t.Error("the archive depends on times or on the form of the path")
+	}
+	to := t.TempDir()
+	_, err := Unpack(bytes.NewReader(archive), to, true)
+	must(t, err)
+	content, _ := os.ReadFile(to + "/app/link")
+	info, err := os.Stat(to + "/app/bin/tool")
+	if err != nil || string(content) != "content" || info.Mode()&0o100 == 0 {
+		t.Errorf("got %q, %v, %v", content, info, err)
+	}
+}
+
+func TestPackerRefusesTooMuch(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "sparse")
+	must(t, errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, MaxBytes+1)))
+	if err := NewPacker(new(bytes.Buffer)).Add(path); !errors.Is(err, ErrTooLarge) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func hostileArchives(t testing.TB) map[string][]byte {
+	archives := map[string][]byte{}
+	for name, headers := range map[string][]tar.Header{
+		"parent":        {{Name: "../outside"}},
+		"absolute":      {{Name: "/outside"}},
+		"symbolic link": {{Name: "link", Typeflag: tar.TypeSymlink, Linkname: ".."}},
+		"hard link":     {{Name: "link", Typeflag: tar.TypeLink, Linkname: "../outside"}},
+		"pipe":          {{Name: "pipe", Typeflag: tar.TypeFifo}},
+		"twice":         {{Name: "file"}, {Name: "file"}},
+		"too large":     {{Name: "file", Size: MaxBytes + 1}},
+		"cut off":       {{Name: "file", Size: 10}},
+	} {
+		var archive bytes.Buffer
+		w := tar.NewWriter(&archive)
+		for _, header := range headers {
+			must(t, w.WriteHeader(&header))
+		}
+		archives[name] = archive.Bytes()
+	}
+	return archives
+}
+
+func TestUnpackRefusesHostileArchives(t *testing.T) {
+	for name, archive := range hostileArchives(t) {
+		if _, err := Unpack(bytes.NewReader(archive), t.TempDir(), false); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+func FuzzUnpackStaysInDirectory(f *testing.F) {
+	for _, archive := range hostileArchives(f) {
+		f.Add(archive)
+	}
+	f.Fuzz(func(t *testing.T, archive []byte) {
+		parent := t.TempDir()
+		must(t, os.Mkdir(parent+"/to", 0o700))
+		Unpack(bytes.NewReader(archive), parent+"/to", true)
+		if entries, _ := os.ReadDir(parent); len(entries) != 1 {
+			t.Errorf("the parent has %v", entries)
+		}
+	})
+}

@@ -1,0 +1,86 @@
+package parcel
+
+import (
+	"archive/tar"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// Contents describes an archive that was unpacked. The texts come from the archive's author, and are not escaped.
+type Contents struct {
+	Files   int
+	Bytes   int64
+	Skipped []string // the first paths that were left out because of their kind
+	Failed  []string // the first reasons why a file is missing or incomplete
+}
+
+// Limits of each list in Contents.
+const (
+	maxNotes    = 20
+	maxNoteSize = 1 << 10
+)
+
+// Unpack creates the archive's entries in an empty directory. It accepts symbolic links only if "links" is set. It reads
+// r to its end, so that the reader can say if something is missing.
+func Unpack(r io.Reader, dir string, links bool) (Contents, error) {
+	var contents Contents
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return contents, err
+	}
+	defer root.Close()
+	archive := tar.NewReader(r)
+	for range 2 * MaxEntries { // a packer's notes can go beyond MaxEntries
+		header, err := archive.Next()
+		if err == io.EOF {
+			_, err = io.Copy(io.Discard, io.LimitReader(r, 1<<20))
+			return contents, err
+		}
+		if err != nil {
+			return contents, err
+		}
+		mode := fs.FileMode(header.Mode).Perm() &^ 0o022
+		switch {
+		case header.Typeflag == tar.TypeXGlobalHeader:
+			contents.Skipped = withNote(contents.Skipped, header.PAXRecords[recordSkipped])
+			contents.Failed = withNote(contents.Failed, header.PAXRecords[recordFailed])
+		case header.Typeflag == tar.TypeDir:
+			err = root.Mkdir(header.Name, mode|0o700)
+		case header.Typeflag == tar.TypeSymlink && links:
+			err = root.Symlink(header.Linkname, header.Name)
+		case header.Typeflag != tar.TypeReg:
+			err = fmt.Errorf("%q is neither a regular file nor a directory", header.Name)
+		case header.Size > MaxBytes-contents.Bytes:
+			err = ErrTooLarge
+		default:
+			contents.Files++
+			contents.Bytes += header.Size
+			err = createFile(root, header.Name, mode, archive)
+		}
+		if err != nil {
+			return contents, err
+		}
+	}
+	return contents, ErrTooLarge
+}
+
+func withNote(notes []string, text string) []string {
+	if text == "" || len(notes) == maxNotes {
+		return notes
+	}
+	return append(notes, text[:min(len(text), maxNoteSize)])
+}
+
+func createFile(root *os.Root, name string, mode fs.FileMode, content io.Reader) error {
+	file, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode|0o400)
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(file, content); err != nil {
+		file.Close()
+		return err
+	}
+	return file.Close()
+}

@@ -1,0 +1,41 @@
+package depot
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// Storage is a depot as a person's computer uses it. Its methods are safe for concurrent use.
+type Storage interface {
+	// Get returns an object's bytes, which are not verified yet, or ErrMissing.
+	Get(ctx context.Context, o Object) ([]byte, error)
+	// Reserve makes room for one batch.
+	Reserve(ctx context.Context, r Need) (Reservation, error)
+	// Close closes the idle connections.
+	Close()
+}
+
+// Need describes the room that a batch needs.
+type Need struct {
+	Until      time.Time
+	LimitBytes int64 // of each slot
+	// Sign signs a message with the person's SSH key, in wire.NamespaceRoom. It is called at most once.
+	Sign func(message []byte) ([]byte, error)
+	// Touch says that a signature needs the person, who must not be asked for a depot that is down.
+	Touch bool
+}
+
+// Reservation is room in a depot. Its methods do not use the network.
+type Reservation interface {
+	// Until returns when the grants and links end. That can be earlier than Need.Until.
+	Until() time.Time
+	// Grant returns the right to write to a slot.
+	Grant(Slot) (wire.DepotGrant, error)
+	// Link returns the path and query with which everybody can get an object from the URL of the grants.
+	Link(Object) (string, error)
+}
+
+// reserveWithin is how long Reserve waits for each answer of the depot.
+const reserveWithin = 5 * time.Second
