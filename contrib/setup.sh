@@ -6,7 +6,7 @@
 #   contrib/setup.sh quick|demo|test|check [--list]
 #
 # Without root, it prints the apt-get command and fails. With FLEET_SETUP=no, or on a
-# system without apt-get, it does nothing. A program that needs a missing package then
+# system without apt-get, it installs no package. A program that needs a missing package then
 # reports the problem itself.
 set -eu
 
@@ -31,7 +31,18 @@ check) packages="$packages $judges $packaging $database $linters"; if [ $root = 
 *) echo "usage: contrib/setup.sh quick|demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
-if [ "${FLEET_SETUP:-}" = no ] || ! command -v apt-get >/dev/null; then exit 0; fi
+if [ "${FLEET_SETUP:-}" = no ]; then exit 0; fi
+
+# Debian has no S3 server. Without SeaweedFS, make test skips the test that needs it, and names it.
+if [ "$1" = test ] || [ "$1" = check ]; then
+  seaweed=${0%/*}/../.cache/seaweedfs
+  if [ $root = yes ] && [ ! -x "$seaweed/bin/weed" ] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then
+    echo "Installing SeaweedFS from conda-forge in .cache/seaweedfs (FLEET_SETUP=no prevents this)" >&2
+    micromamba create -y -q -p "$(cd "${0%/*}/.." && pwd)/.cache/seaweedfs" -c conda-forge seaweedfs >/dev/null </dev/null ||
+      echo "cannot install SeaweedFS; the test of a depot in S3 is skipped" >&2
+  fi
+fi
+if ! command -v apt-get >/dev/null; then exit 0; fi
 
 missing=''
 for p in $packages; do

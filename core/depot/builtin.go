@@ -23,7 +23,7 @@ func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
 // Reserve implements Storage.
 func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
 	if need.Touch {
-		within, cancel := context.WithTimeout(ctx, reserveWithin)
+		within, cancel := context.WithTimeout(ctx, ReserveWithin)
 		defer cancel()
 		if _, err := b.Get(within, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
 			return nil, err
@@ -41,7 +41,7 @@ func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, reserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
 	defer cancel()
 	room, err := b.do(ctx, request{method: http.MethodPost, path: PathRooms, body: [][]byte{body}, limit: maxText})
 	if err != nil {

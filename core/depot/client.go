@@ -25,7 +25,11 @@ import (
 // Place says where a depot is, and how to recognize it.
 type Place struct {
 	URL string `json:"url"`
-	Pin string `json:"pin"`
+	Pin string `json:"pin"` // can be empty for S3
+	// The remaining fields are set only for S3. URL is then the endpoint.
+	Bucket string `json:"bucket,omitempty"`
+	Prefix string `json:"prefix,omitempty"` // without a slash at either end
+	Region string `json:"region,omitempty"`
 }
 
 // PinOf returns the pin of a depot's certificate. It covers only the public key.
@@ -90,7 +94,7 @@ type Client struct {
 	transport *http.Transport
 }
 
-// NewClient returns a client, which the caller must close.
+// NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
 func NewClient(url, pin string, route Route) *Client {
 	checkPin := func(state tls.ConnectionState) error {
 		if PinOf(state.PeerCertificates[0]) != pin {
@@ -98,10 +102,14 @@ func NewClient(url, pin string, route Route) *Client {
 		}
 		return nil
 	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12} // some S3 servers have no TLS 1.3
+	if pin != "" {
+		config.InsecureSkipVerify = true // the pin replaces the check of names, dates and roots
+		config.VerifyConnection = checkPin
+	}
 	transport := &http.Transport{
-		DialContext: (&net.Dialer{Timeout: connectWithin}).DialContext,
-		// The pin replaces the check of names, dates and roots.
-		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, VerifyConnection: checkPin},
+		DialContext:            (&net.Dialer{Timeout: connectWithin}).DialContext,
+		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    connectWithin,
 		IdleConnTimeout:        90 * time.Second,
 		MaxIdleConnsPerHost:    64,
@@ -171,7 +179,7 @@ func (c *Client) do(ctx context.Context, r request) ([]byte, error) {
 	defer response.Body.Close()
 	if response.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
-		return nil, &Refusal{response.StatusCode, printable.Line(strings.TrimSpace(string(text)))}
+		return nil, &Refusal{response.StatusCode, reasonIn(string(text))}
 	}
 	var data bytes.Buffer
 	data.Grow(int(min(max(response.ContentLength, 0), r.limit)) + bytes.MinRead)
@@ -191,4 +199,13 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		err = errors.New(printable.Line(err.Error()))
 	}
 	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
+}
+
+// reasonIn returns the printable reason in the body of a refusal. Of an S3 error, it returns only the code, because the
+// rest can repeat the signed request.
+func reasonIn(body string) string {
+	if _, code, found := strings.Cut(body, "<Code>"); found {
+		body, _, _ = strings.Cut(code, "<")
+	}
+	return printable.Line(strings.TrimSpace(body))
 }

@@ -1,4 +1,4 @@
-// Package depot defines what people and machines store in a depot, and is the client of the built-in one. A depot is
+// Package depot defines what people and machines store in a depot, and sends the requests to it. A depot is
 // storage that both reach by outbound HTTPS. The plane does not know that it exists.
 //
 // # Format
@@ -30,7 +30,8 @@
 //  5. Reading needs only the name, which cannot be guessed. Everybody who has the machine's address can derive it, and
 //     needs no record of the submission.
 //  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH
-//     signature. A machine gets the token for its own slot, and cannot compute another one.
+//     signature. A machine gets the token for its own slot, and cannot compute another one. In S3, a POST policy
+//     for the slot's prefix takes the place of the token, and reading needs a presigned URL (see package s3).
 //  7. A machine accepts only the files that the order's signer sent. The other machines of the batch know the secret of
 //     the slot, so the HMAC does not suffice: the order has the hash of the index, which has the hash of each object.
 //  8. An order with files expires well before its links and its grant.

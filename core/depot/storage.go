@@ -21,6 +21,7 @@ type Storage interface {
 type Need struct {
 	Until      time.Time
 	LimitBytes int64 // of each slot
+	Files      bool  // orders will depend on the room, so it must last for all of Reservation.Until
 	// Sign signs a message with the person's SSH key, in wire.NamespaceRoom. It is called at most once.
 	Sign func(message []byte) ([]byte, error)
 	// Touch says that a signature needs the person, who must not be asked for a depot that is down.
@@ -37,5 +38,5 @@ type Reservation interface {
 	Link(Object) (string, error)
 }
 
-// reserveWithin is how long Reserve waits for each answer of the depot.
-const reserveWithin = 5 * time.Second
+// ReserveWithin is how long Reserve waits for each answer of the depot.
+const ReserveWithin = 5 * time.Second

@@ -4,13 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"path/filepath"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/secret"
 )
 
@@ -86,28 +84,8 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 // Depot is a connection to the chosen depot. The caller must close it.
 type Depot struct {
 	depot.Storage
-	Place depot.Place
 	Route depot.Route
 	Key   *depot.Key
-}
-
-// OpenDepot returns nil if the person has not chosen a depot. It does not connect yet.
-func (d Dirs) OpenDepot() (*Depot, error) {
-	place, err := d.Depot()
-	if place == nil || err != nil {
-		return nil, err
-	}
-	return d.DepotAt(*place)
-}
-
-// DepotAt is like OpenDepot for a depot that may not be the chosen one.
-func (d Dirs) DepotAt(place depot.Place) (*Depot, error) {
-	key, err := d.DepotKey()
-	if err != nil {
-		return nil, err
-	}
-	route := depot.Route{Proxy: proxy.FromEnv(d.Getenv)}
-	return &Depot{depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, route)}, place, route, key}, nil
 }
 
 // Close closes the idle connections. d may be nil.
@@ -119,15 +97,14 @@ func (d *Depot) Close() {
 
 // DepotFault gives an error of a depot its exit code and its hint. It returns other errors unchanged.
 func DepotFault(err error) error {
-	refusal, refused := errors.AsType[*depot.Refusal](err)
 	switch {
+	case errors.As(err, new(*fault.Error)):
+		return err
 	case errors.Is(err, depot.ErrPin):
-		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("fleet depot serve prints the pin when it starts")
+		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin")
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
-	case refused && refusal.Status == http.StatusForbidden:
-		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("ask the depot's operator to add your public key to the file that --signers names")
-	case refused:
+	case errors.As(err, new(*depot.Refusal)):
 		return fault.New(fault.Refused, "depot_refused", "%w", err)
 	}
 	return err

@@ -24,10 +24,20 @@ type OrderDepot struct {
 
 // DepotGrant is the right to write the objects of one slot, and no others.
 type DepotGrant struct {
-	URL   string     `json:"url"`
-	Pin   string     `json:"pin"` // sha256:HEX, the digest of the depot's public key
-	Token string     `json:"token"`
-	Until HashedTime `json:"until"` // from this time on, the depot neither accepts nor keeps the objects
+	URL string `json:"url"`
+	// Pin is sha256:HEX, the digest of the depot's public key. If it is empty, the system's roots verify the depot.
+	Pin string `json:"pin,omitempty"`
+	// The built-in depot takes a token, and S3 a form.
+	Token string     `json:"token,omitempty"`
+	Form  *DepotForm `json:"form,omitempty"`
+	Until HashedTime `json:"until"` // from this time on, the depot accepts no object
+}
+
+// DepotForm is a signed POST policy of S3.
+type DepotForm struct {
+	Path   string            `json:"path"`
+	Prefix string            `json:"prefix"` // precedes an object's name in the field "key"
+	Fields map[string]string `json:"fields"` // all fields except "key" and "file"
 }
 
 // OrderFiles describes the files that a person has put into a depot for a whole batch.
@@ -45,7 +55,7 @@ func (d *OrderDepot) valid() bool {
 	hasReaders := len(d.Readers) > 0 && len(d.Readers) <= MaxDepotReaders
 	noPath := func(path Exact) bool { return path == "" || strings.ContainsRune(string(path), 0) }
 	validPaths := len(d.Fetch) <= MaxOrderFetch && !slices.ContainsFunc(d.Fetch, noPath)
-	return hasReaders && validPaths && d.URL != "" && d.Pin != "" && d.Token != "" && !d.Until.IsZero()
+	return hasReaders && validPaths && d.URL != "" && (d.Token != "") != (d.Form != nil) && !d.Until.IsZero()
 }
 
 // Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs

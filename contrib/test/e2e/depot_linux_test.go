@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/fakeproxy"
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/wire"
 )
@@ -48,6 +49,11 @@ func (w *world) hostWithoutLink(name string) *lab.Host {
 	w.install(h, "dana", name)
 	w.must("fleet", "wait", name, "--for", "ready", "--timeout", "1m")
 	w.must("fleet", "run", name, "--", "true")
+	// The machine reaches the built-in depot only through its proxy.
+	w.input(fakeproxy.Start(w.t, "http", w.lab.PlaneAddr()).URL, "fleet", "proxy", "set", name, "--proxy-file", "-")
+	if err := w.lab.RefusePorts(w.t.Context(), h, 8444); err != nil {
+		w.t.Fatal(err)
+	}
 	w.must("fleet", "host", "unlink", name)
 	return h
 }
@@ -93,6 +99,14 @@ func (w *world) followsThroughDepot(h *lab.Host) {
 	if err := cmd.Wait(); err != nil || first+second != "early\nlate\n" {
 		w.t.Errorf("want two lines, got %q, %v", first+second, err)
 	}
+}
+
+func (w *world) order(name string) (o wire.OrderRecord) {
+	w.t.Helper()
+	if err := json.Unmarshal([]byte(w.must("fleet", "order", "show", name, "--json")), &o); err != nil {
+		w.t.Fatal(err)
+	}
+	return o
 }
 
 func (w *world) wantFile(name, content string) {
@@ -204,10 +218,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Run("files in a retry", func(t *testing.T) { w.as(t).retriesWithFiles(h) })
 	t.Run("further order", func(t *testing.T) {
 		w := w.as(t)
-		var order wire.OrderRecord
-		if err := json.Unmarshal([]byte(w.must("fleet", "order", "show", "kiosk/before", "--json")), &order); err != nil {
-			t.Fatal(err)
-		}
+		order := w.order("kiosk/before")
 		if out := w.must("fleet", "run", "kiosk", "--", "sh", "-c", `"$FLEET_AGENTD" output `+order.ID); out != "left behind\n" {
 			t.Errorf("want the output of the order without a depot, got %q", out)
 		}

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/complete"
 	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/cli/ordercmd"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 )
@@ -67,7 +68,7 @@ func ownCommands(b Build, via reach.Reach) []*command.Command {
 		updateCommand(b),
 		{Name: "host", Sub: []*command.Command{hostLinkCommand(b), hostAudienceCommand(b)}},
 		{Name: "mux", Sub: []*command.Command{muxServeCommand(b)}},
-		{Name: "order", Sub: []*command.Command{orderSubmitCommand(b, via), orderRetryCommand(b, via), orderCancelCommand(b, via), orderRunCommand(b, via)}},
+		{Name: "order", Sub: []*command.Command{orderSubmitCommand(b, via), orderRetryCommand(b, via), orderCancelCommand(b, via), orderRunCommand(b, via), ordercmd.OutputCommand(via, chosenDepot)}},
 	}
 }
 

@@ -1,16 +1,22 @@
 package host
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place/workstation"
+	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -23,16 +29,45 @@ output of their orders to it, encrypted for your computer. fleet run and fleet o
 it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
 of the depot. It also carries the files of fleet run --file and --fetch.
 
-Run fleet depot serve on a server, and then the command that it prints on your computer.`,
+Run fleet depot serve on a server, and then the command that it prints on your computer. An
+S3-compatible bucket works too: see fleet help depot use.`,
 		Yields: true,
 		Sub:    []*command.Command{depotUseCommand(b), depotShowCommand(), depotForgetCommand(), serveflag.Command(runDepotServe)},
 	}
 }
 
+// depotAt returns a connection to a depot, which the caller must close. It does not connect yet.
+func depotAt(c *command.Call, place depot.Place) (*operator.Depot, error) {
+	key, err := operator.DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return nil, err
+	}
+	d := &operator.Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key}
+	if place.Bucket == "" {
+		d.Storage = depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, d.Route)}
+		return d, nil
+	}
+	if d.Storage, err = s3.Open(place, d.Route, c.Getenv); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// chosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func chosenDepot(c *command.Call) (d *operator.Depot) {
+	place, err := operator.DirsOf(c.Getenv).Depot()
+	if err == nil && place != nil {
+		d, err = depotAt(c, *place)
+	}
+	if err != nil {
+		c.Notef("fleet: cannot use the depot: %s", err)
+	}
+	return d
+}
+
 type depotDoc struct {
 	Schema string `json:"schema"`
-	URL    string `json:"url"`
-	Pin    string `json:"pin"`
+	depot.Place
 	Reader string `json:"reader"` // this computer's public age key
 }
 
@@ -49,23 +84,29 @@ func depotShowCommand() *command.Command {
 }
 
 func runDepotShow(_ context.Context, c *command.Call) error {
-	d, err := operator.DirsOf(c.Getenv).OpenDepot()
+	place, err := operator.DirsOf(c.Getenv).Depot()
 	if err != nil {
 		return err
 	}
-	if d == nil {
+	if place == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
 	}
-	defer d.Close()
-	return printDepot(c, d)
+	return printDepot(c, *place)
 }
 
-func printDepot(c *command.Call, d *operator.Depot) error {
-	doc := depotDoc{Schema: schemaDepot, URL: d.Place.URL, Pin: d.Place.Pin, Reader: d.Key.Reader()}
-	if c.WantsJSON() {
-		return c.Print(doc)
+func printDepot(c *command.Call, place depot.Place) error {
+	key, err := operator.DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return err
 	}
-	_, err := c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", doc.URL, doc.Pin, doc.Reader)
+	if c.WantsJSON() {
+		return c.Print(depotDoc{Schema: schemaDepot, Place: place, Reader: key.Reader()})
+	}
+	where := place.URL
+	if place.Bucket != "" {
+		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(place.Bucket, place.Prefix), place.URL, place.Region)
+	}
+	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(place.Pin, "none"), key.Reader())
 	return err
 }
 

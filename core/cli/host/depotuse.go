@@ -1,7 +1,11 @@
 package host
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"regexp"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/submit"
@@ -13,22 +17,30 @@ import (
 
 type depotUseOptions struct {
 	url, pin, signKey string
+	endpoint, region  string
 }
 
 func depotUseCommand(b Build) *command.Command {
 	opts := new(depotUseOptions)
 	return &command.Command{
 		Name:    "use",
-		Args:    "URL",
+		Args:    "URL|s3://BUCKET[/PREFIX]",
 		Summary: "test a depot and choose it for this computer",
-		Help: `fleet makes room in the depot with your login key, stores a small object and reads it back. If
-that works, all later orders from this computer upload their output there. The test cannot tell
-whether your machines reach the depot.`,
+		Help: `fleet makes room in the depot, stores a small object and reads it back. If that works, all later
+orders from this computer upload their output there. The test cannot tell whether your machines
+reach the depot.
+
+The built-in depot needs --pin, and must know your login key. For a bucket, fleet reads
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials, at each command. It does not
+store them, and machines never get the secret key. Give the bucket a lifecycle rule, because
+nothing else removes old objects.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
+			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: that of AWS)"),
+			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: us-east-1)"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: withEnv(b, opts.run),
@@ -36,11 +48,37 @@ whether your machines reach the depot.`,
 }
 
 func (opts *depotUseOptions) place() (place depot.Place, err error) {
+	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
+		return opts.bucket(bucket)
+	}
+	if opts.endpoint != "" || opts.region != "" {
+		return place, fault.Usagef("--endpoint and --region need s3://BUCKET")
+	}
 	if place.URL, err = depot.ParseURL(opts.url); err != nil {
 		return place, fault.Usagef("%w", err)
 	}
 	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
 		return place, fault.Usagef("cannot use --pin: %w", err).WithHint("fleet depot serve prints the pin when it starts")
+	}
+	return place, nil
+}
+
+// bucket returns the place for BUCKET[/PREFIX].
+func (opts *depotUseOptions) bucket(name string) (place depot.Place, err error) {
+	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
+	place.Region = cmp.Or(opts.region, "us-east-1")
+	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
+	if !plain {
+		return place, fault.Usagef("the bucket and each part of the prefix can have only letters, digits, '.', '_' and '-'")
+	}
+	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, "https://s3.amazonaws.com")); err != nil {
+		return place, fault.Usagef("cannot use --endpoint: %w", err)
+	}
+	if opts.pin == "" {
+		return place, nil
+	}
+	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
+		return place, fault.Usagef("cannot use --pin: %w", err)
 	}
 	return place, nil
 }
@@ -56,8 +94,7 @@ func (opts *depotUseOptions) run(ctx context.Context, e *env, c *command.Call) e
 	}
 	key := orderKey{env: e, plane: plane, file: opts.signKey}
 	defer key.close()
-	dirs := operator.DirsOf(c.Getenv)
-	d, err := dirs.DepotAt(place)
+	d, err := depotAt(c, place)
 	if err != nil {
 		return err
 	}
@@ -65,16 +102,16 @@ func (opts *depotUseOptions) run(ctx context.Context, e *env, c *command.Call) e
 	if err := testDepot(ctx, c, d, &key); err != nil {
 		return operator.DepotFault(err)
 	}
-	if err := dirs.KeepDepot(place); err != nil {
+	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
 		return err
 	}
-	return printDepot(c, d)
+	return printDepot(c, place)
 }
 
 // testDepot does what a submission, a machine and a reader do.
 func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key submit.Key) error {
 	// The depot accepts a clock that is an hour behind its own.
-	room, err := submit.Reserve(ctx, c, d, key, time.Now().Add(2*time.Hour), depot.MaxObject)
+	room, err := submit.Reserve(ctx, c, d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}
@@ -93,6 +130,9 @@ func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key subm
 	defer writer.Close()
 	if err := writer.Put(ctx, object, data); err != nil {
 		return err
+	}
+	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, data) == nil {
+		return errors.New("the depot does not confine a machine to its own objects")
 	}
 	if data, err = d.Get(ctx, object); err != nil {
 		return err

@@ -34,7 +34,7 @@ func newOrderer(e *env, via reach.Reach, signKey string) (*orderer, error) {
 	}
 	o := &orderer{Finder: finder, env: e, key: orderKey{env: e, plane: finder.Plane, file: signKey}}
 	o.submitter = submit.Submitter{Call: e.call, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
-	o.submitter.Depot = ordercmd.OpenDepot(e.call)
+	o.submitter.Depot = chosenDepot(e.call)
 	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
 	return o, nil
 }

@@ -97,6 +97,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (submit.Job, error) {
 		Repair:    o.repair,
 		TimeoutS:  int64((o.timeout + time.Second - 1) / time.Second),
 	}}
+	job.ExpiryChosen = o.window.expiresSet
 	err := o.window.apply(&job.Work, now)
 	if err != nil {
 		return job, err

@@ -264,7 +264,7 @@ func (r *retry) request(p *operator.Plane, values submit.Values, window *windowO
 		if len(places[s]) == 0 {
 			continue
 		}
-		job := submit.Job{Stem: s.Stem, Work: s.Work, Values: values}
+		job := submit.Job{Stem: s.Stem, Work: s.Work, Values: values, ExpiryChosen: window.expiresSet}
 		err := cmp.Or(values.Match(s), window.apply(&job.Work, now))
 		if err != nil {
 			return request, err

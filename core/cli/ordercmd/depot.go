@@ -13,15 +13,6 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// OpenDepot returns the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
-func OpenDepot(c *command.Call) *operator.Depot {
-	d, err := operator.DirsOf(c.Getenv).OpenDepot()
-	if err != nil {
-		c.Notef("fleet: cannot use the depot: %s", err)
-	}
-	return d
-}
-
 // outputReader gets output for fleet order output.
 type outputReader struct {
 	via   reach.Reach
@@ -62,7 +53,7 @@ func (r outputReader) explain(err error, one *fanout.One, order string) error {
 	case errors.Is(err, follow.ErrNotUploaded):
 		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
-			WithHint("the machine keeps trying until a week after the order's expiry time\nto get the output that stays on it: %s", again)
+			WithHint("a machine repeats a failed upload for about a week\nto get the output that stays on it: %s", again)
 	case r.depot != nil:
 		return operator.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:

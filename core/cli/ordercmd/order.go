@@ -5,7 +5,7 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-// Command returns the group fleet order, without the subcommands that sign.
+// Command returns the group fleet order, without the subcommands that sign or use a depot.
 func Command(via reach.Reach) *command.Command {
 	return &command.Command{Name: "order", Summary: "leave commands for machines, and follow or cancel them",
 		Help: `An order is a command that waits at the plane until its machine fetches it. Only the
@@ -23,6 +23,6 @@ If an ID stands for exactly one order, the commands treat it as that order.
 An order waits, is claimed by the machine, and then runs until it is done. It can also end
 as refused, with a code that says why the machine does not run it, as cancelled, or as
 expired. An interrupted order was started, but its result is not known.`,
-		Sub: []*command.Command{orderListCommand(), orderShowCommand(via), orderWaitCommand(), orderOutputCommand(via)},
+		Sub: []*command.Command{orderListCommand(), orderShowCommand(via), orderWaitCommand()},
 	}
 }

@@ -17,7 +17,9 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-func orderOutputCommand(via reach.Reach) *command.Command {
+// OutputCommand returns fleet order output. chosenDepot() returns nil if the person has no depot. It needs a library for
+// S3, so only fleet-host has this command.
+func OutputCommand(via reach.Reach, chosenDepot func(*command.Call) *operator.Depot) *command.Command {
 	var to string
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
 		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
@@ -33,16 +35,18 @@ directory DIR/MACHINE for each machine.
 With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
 that of other sessions: see fleet help attach.`,
 		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`")},
-		Run:   func(ctx context.Context, c *command.Call) error { return runOrderOutput(ctx, c, via, to) }}
+		Run: func(ctx context.Context, c *command.Call) error {
+			r := outputReader{via: via, depot: chosenDepot(c)}
+			defer r.depot.Close()
+			return r.run(ctx, c, to)
+		}}
 }
 
-func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach, to string) error {
+func (r outputReader) run(ctx context.Context, c *command.Call, to string) error {
 	ref, err := parseReference(c.Arg(0))
 	if err != nil {
 		return err
 	}
-	r := outputReader{via: via, depot: OpenDepot(c)}
-	defer r.depot.Close()
 	if to != "" {
 		return r.storeFetched(ctx, c, c.Arg(0), to)
 	}
@@ -68,7 +72,7 @@ func runOrderOutput(ctx context.Context, c *command.Call, via reach.Reach, to st
 	if tried, err := r.withDepot(ctx, c, finder, o); tried {
 		return err
 	}
-	m, err := via.Find(ctx, c, o.Machine)
+	m, err := r.via.Find(ctx, c, o.Machine)
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,9 @@ type Job struct {
 	Work     operator.Work
 	Values   Values
 	Machines []fanout.Machine
-	Filter   *wire.MachineFilter // see operator.Submission
+	// ExpiryChosen means that the expiry in Work is no default.
+	ExpiryChosen bool
+	Filter       *wire.MachineFilter // see operator.Submission
 }
 
 // Entry is the state of one machine of a request.

@@ -20,18 +20,19 @@ import (
 const outputLife = 7 * 24 * time.Hour
 
 // Reserve makes room in a depot, with at most one signature.
-func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, until time.Time, limitBytes int64) (depot.Reservation, error) {
+func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
 		return nil, err
 	}
-	sign := func(message []byte) ([]byte, error) {
+	need.Touch = touch
+	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
 			c.Notef("touch your security key to make room in the depot")
 		}
 		return key.Sign(message, wire.NamespaceRoom)
 	}
-	return d.Reserve(ctx, depot.Need{Until: until, LimitBytes: limitBytes, Sign: sign, Touch: touch})
+	return d.Reserve(ctx, need)
 }
 
 // carriesFiles reports whether the job cannot run without a depot.
@@ -67,13 +68,18 @@ func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
 
 func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
 	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
-	limit := int64(depot.OutputLimit)
+	need := depot.Need{Until: latest.order.ExpiresAt.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
 	if withFiles {
-		limit += depot.FilesLimit
+		need.LimitBytes += depot.FilesLimit
 	}
-	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, latest.order.ExpiresAt.Add(outputLife), limit)
+	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
 	if err != nil {
 		return err
+	}
+	for _, e := range entries {
+		if err := e.expireBefore(room.Until()); err != nil {
+			return err
+		}
 	}
 	readers := []string{s.Depot.Key.Reader()}
 	files := map[*Job]*wire.OrderFiles{}
@@ -90,6 +96,24 @@ func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool)
 		}
 		o.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
 	}
+	return nil
+}
+
+// transferTime is how long the links of an order with files last after its expiry time, at least.
+const transferTime = 24 * time.Hour
+
+// expireBefore makes an order with files expire while its links still work. It shortens only a default.
+func (e *Entry) expireBefore(linksEnd time.Time) error {
+	o := e.order
+	latest := linksEnd.Add(-transferTime)
+	if !e.job.carriesFiles() || !o.ExpiresAt.After(latest) {
+		return nil
+	}
+	if e.job.ExpiryChosen || !e.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
+		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
+			WithHint("S3 signs for seven days at most; choose an earlier --expires and --not-before")
+	}
+	o.ExpiresAt.Time = latest
 	return nil
 }
 

@@ -1,0 +1,154 @@
+package e2e
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
+)
+
+const (
+	s3AccessKey = "dana-access"
+	s3SecretKey = "dana-s3cret"
+	s3Accounts  = `{"identities": [{"name": "dana", "actions": ["Admin", "Read", "Write", "List"],
+		"credentials": [{"accessKey": "` + s3AccessKey + `", "secretKey": "` + s3SecretKey + `"}]}]}`
+)
+
+// needSeaweedFS returns the path of SeaweedFS, which is a real S3 server, or skips the test.
+func needSeaweedFS(t *testing.T) string {
+	for _, name := range []string{"../../../.cache/seaweedfs/bin/weed", "weed"} {
+		if path, err := exec.LookPath(name); err == nil {
+			path, _ = filepath.Abs(path)
+			return path
+		}
+	}
+	t.Skip("SeaweedFS is not installed; contrib/setup.sh test installs it with micromamba")
+	return ""
+}
+
+// startS3 runs an S3 server with one bucket. Only its S3 port is reachable from the hosts.
+func (w *world) startS3(weed string) depot.Place {
+	w.t.Helper()
+	dir := w.dir + "/s3"
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		w.t.Fatal(err)
+	}
+	_, stop := w.startDepot() // only to get a certificate
+	stop()
+	identity := w.dir + "/depot/identity.pem"
+	certificate, err := tls.LoadX509KeyPair(identity, identity)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	ip := w.lab.PlaneAddr()
+	loopback := "127." + strings.SplitN(ip, ".", 2)[1] // each lab has its own, so the default ports are free
+	ctx, cancel := context.WithCancel(context.Background())
+	cmd := exec.CommandContext(ctx, weed, "-logtostderr", "server", "-dir", dir, "-ip", loopback, "-master.telemetry=false",
+		"-master.volumeSizeLimitMB", "64", "-master.raftHashicorp", "-master.electionTimeout", "1s",
+		"-s3", "-s3.ip.bind", ip, "-s3.port.iceberg", "0", "-s3.config", w.saveScript("accounts.json", s3Accounts),
+		"-s3.cert.file", identity, "-s3.key.file", identity, "-s3.localSocket", dir+"/s3.sock", "-filer.localSocket", dir+"/filer.sock")
+	log := &lockedBuffer{}
+	cmd.Dir = dir
+	cmd.Env = []string{"HOME=" + dir}
+	cmd.Stderr = log
+	if err := cmd.Start(); err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() {
+		cancel()
+		cmd.Wait()
+		if w.t.Failed() {
+			w.t.Logf("the S3 server's log:\n%s", log)
+		}
+	})
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+	defer transport.CloseIdleConnections()
+	admin, err := minio.New(ip+":8333", &minio.Options{Creds: credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""), Secure: true, Region: "us-east-1", Transport: transport, MaxRetries: 1})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.poll("a bucket", func() error { return admin.MakeBucket(ctx, "bucket", minio.MakeBucketOptions{}) })
+	w.poll("a writable bucket", func() error {
+		_, err := admin.PutObject(ctx, "bucket", "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+		return err
+	})
+	return depot.Place{URL: "https://" + ip + ":8333", Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
+}
+
+// checkPolicy checks that the server enforces the limits of a grant.
+func checkPolicy(t *testing.T, place depot.Place) {
+	variables := map[string]string{"AWS_ACCESS_KEY_ID": s3AccessKey, "AWS_SECRET_ACCESS_KEY": s3SecretKey}
+	bucket, err := s3.Open(place, depot.Route{}, func(name string) string { return variables[name] })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer bucket.Close()
+	own := depot.RandomSlot()
+	for name, c := range map[string]struct {
+		life    time.Duration
+		slot    depot.Slot
+		size    int
+		refused bool
+	}{
+		"largest object": {time.Hour, own, depot.MaxObject, false},
+		"too large":      {time.Hour, own, depot.MaxObject + 1, true},
+		"other slot":     {time.Hour, depot.RandomSlot(), 1, true},
+		"expired":        {-time.Hour, own, 1, true},
+	} {
+		room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.life)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		grant, err := room.Grant(own)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writer := depot.NewWriter(&grant, depot.Route{})
+		err = writer.Put(t.Context(), depot.Object{Slot: c.slot, Stream: depot.Output}, make([]byte, c.size))
+		writer.Close()
+		if refused := errors.As(err, new(*depot.Refusal)); refused != c.refused || !refused && err != nil {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestDepotInS3Bucket(t *testing.T) { // R39
+	t.Parallel()
+	weed := needSeaweedFS(t)
+	w := newWorld(t)
+	place := w.startS3(weed)
+	h := w.hostWithoutLink("kiosk")
+	use := []string{"depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin}
+	w.fails(1, "no credentials for S3", use...)
+	w.env = append(w.env, "AWS_SHARED_CREDENTIALS_FILE="+w.saveScript("keys", "[default]\naws_access_key_id="+s3AccessKey+"\naws_secret_access_key=wrong\n"))
+	w.fails(9, "SignatureDoesNotMatch", use...)
+	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	w.must("fleet", use...)
+
+	t.Run("policy", func(t *testing.T) { checkPolicy(t, place) })
+	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
+	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
+	t.Run("order ends before its links", func(t *testing.T) {
+		w := w.as(t)
+		w.fails(2, "must expire by", "run", "kiosk", "--file", w.dir+"/keys", "--expires", "10d", "--", "true")
+		if left := time.Until(w.order("kiosk/carry").ExpiresAt.Time); left > 6*24*time.Hour {
+			t.Errorf("the order with files expires in %v", left)
+		}
+		if out := w.must("fleet", "run", "kiosk", "--expires", "10d", "--", "echo", "confidential"); out != "confidential\n" {
+			t.Errorf("want the output of an order without files, got %q", out)
+		}
+	})
+	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/s3")
+}
