@@ -39,8 +39,20 @@ const (
 // RemoveWorkFiles removes what a session needs only while its command runs.
 func RemoveWorkFiles(dir string) {
 	for _, name := range []string{ScriptDir, CarryFile, FilesDir, PackingFile} {
-		os.RemoveAll(filepath.Join(dir, name))
+		path := filepath.Join(dir, name)
+		if os.RemoveAll(path) != nil {
+			filepath.WalkDir(path, makeWritable)
+			os.RemoveAll(path)
+		}
 	}
+}
+
+// makeWritable lets the account empty a directory that a command has made read-only.
+func makeWritable(path string, entry fs.DirEntry, err error) error {
+	if err == nil && entry.IsDir() {
+		os.Chmod(path, 0o700)
+	}
+	return nil
 }
 
 // PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf

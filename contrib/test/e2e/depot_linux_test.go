@@ -144,7 +144,7 @@ func (w *world) carriesFiles() {
 
 func (w *world) retriesWithFiles(h *lab.Host) {
 	w.t.Helper()
-	const program = "#!/bin/sh\ncat ~/ready\n"
+	const program = "#!/bin/sh\nchmod 500 .\ncat ~/ready\n"
 	tool := w.saveScript("tool", program)
 	if err := os.Chmod(tool, 0o700); err != nil {
 		w.t.Fatal(err)

@@ -3,6 +3,7 @@ package ordercmd
 import (
 	"context"
 	"errors"
+	"io"
 
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/reach"
@@ -23,9 +24,9 @@ func (r outputReader) outputs(finder *Finder) follow.Outputs {
 	return follow.Outputs{Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder.Client, finder.Plane)}
 }
 
-// withDepot prints the output of one order over SSH or from the depot. It does nothing, and reports so, if the depot
-// cannot have the output.
-func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *Finder, o wire.OrderRecord) (tried bool, err error) {
+// withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.
+// Otherwise it has printed no output, and the caller tries SSH with all its patience.
+func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *Finder, o wire.OrderRecord) (settled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}
@@ -42,7 +43,28 @@ func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *Fi
 		return true, noOutput(o)
 	}
 	one := fanout.Alone(c, machines[0])
-	return true, r.explain(outputs.Print(ctx, one, o.ID), one, o.ID)
+	printed := false
+	one.Out = noticing{one.Out, &printed}
+	one.Err = noticing{one.Err, &printed}
+	err = r.explain(outputs.Print(ctx, one, o.ID), one, o.ID)
+	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
+	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
+		return true, err
+	}
+	follow.NoteFailure(c, one.Label(), err)
+	c.Notef("fleet: trying SSH again")
+	return false, nil
+}
+
+// noticing is a writer that records whether it was used.
+type noticing struct {
+	io.Writer
+	used *bool
+}
+
+func (n noticing) Write(p []byte) (int, error) {
+	*n.used = true
+	return n.Writer.Write(p)
 }
 
 // explain adds to an error what the person can do to get the output.

@@ -69,7 +69,7 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
 		return noOutput(o)
 	}
-	if tried, err := r.withDepot(ctx, c, finder, o); tried {
+	if settled, err := r.withDepot(ctx, c, finder, o); settled {
 		return err
 	}
 	m, err := r.via.Find(ctx, c, o.Machine)
@@ -102,7 +102,7 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref refere
 	}
 	switch {
 	case planeErr == nil:
-		if tried, err := r.withDepot(ctx, c, finder, o); tried {
+		if settled, err := r.withDepot(ctx, c, finder, o); settled {
 			return err
 		}
 	case m.Link == nil && r.depot != nil:
