@@ -136,7 +136,7 @@ func (w *world) carriesFiles() {
 	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
 
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")
-	w.fails(3, "could not pack everything", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
+	w.fails(3, "packed no file", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
 	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "1s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 60")
 	w.must("fleet", "order", "output", "cut", "--to", w.dir+"/cut")
 	w.wantFile("cut/kiosk/log", "so far\n")

@@ -64,7 +64,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 		if !isPlainName(name) {
 			return fanout.Outcome{}, errors.New("the plane has sent an invalid machine ID")
 		}
-		words, err := storeOnMachine(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
+		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
 		return fanout.Outcome{Words: words}, operator.DepotFault(err)
 	}
 	return fanout.Spec{}.List().Each(ctx, c, machines, storeOne, nil)
@@ -73,8 +73,8 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 // isPlainName reports whether a text from the plane can name a directory.
 func isPlainName(name string) bool { return wire.IsOrderID(name) }
 
-// storeOnMachine creates the directory with one machine's files. It appears only after the whole archive has arrived.
-func storeOnMachine(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
+// storeArchive creates the directory with one machine's files. It appears only after the whole archive has arrived.
+func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
 	if operator.Exists(dir) {
 		return "", fault.New(fault.Refused, wire.CodeConflict, "%s exists already", dir).WithHint("remove it, or choose another directory with --to")
 	}
@@ -97,17 +97,19 @@ func storeOnMachine(ctx context.Context, source *follow.Depot, one *fanout.One, 
 	if err != nil {
 		return "", err
 	}
-	if len(contents.Failed) == 0 || contents.Files > 0 {
-		if err := os.Rename(unfinished, dir); err != nil {
-			return "", err
-		}
+	failed := strings.Join(contents.Failed, "; ")
+	if failed != "" && contents.Files == 0 {
+		return "", fmt.Errorf("the machine has packed no file: %s", failed)
+	}
+	if err := os.Rename(unfinished, dir); err != nil {
+		return "", err
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: %s: links and special files were skipped: %s", one.Label(), strings.Join(contents.Skipped, ", "))
 	}
 	words = fmt.Sprintf("%s in %s", view.Count(contents.Files, "file", "files"), dir)
-	if len(contents.Failed) > 0 {
-		return "", fmt.Errorf("stored %s, but the machine could not pack everything: %s", words, strings.Join(contents.Failed, "; "))
+	if failed != "" {
+		return "", fmt.Errorf("the machine could not pack everything: %s; stored %s", failed, words)
 	}
 	return words, nil
 }
