@@ -32,6 +32,7 @@ func App(version string) *command.App {
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
 			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), logsCommand(), outputCommand(),
+			sessionsCommand(), restartCommand(), rollbackCommand(),
 			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), overseeCommand(), finishUninstallCommand(),
 		},
 	}

@@ -34,13 +34,22 @@ func newLocal(run string) *local { return localAt(filepath.Join(run, place.MintS
 
 // control sends a POST request to agent.sock. Use it for routes that mint.sock does not serve.
 func control(ctx context.Context, run, path string) error {
-	minted, err := newToken(ctx, run, wire.TokenMint{LifetimeS: 60})
+	l, err := withToken(ctx, run)
 	if err != nil {
 		return err
 	}
+	return l.call(ctx, "POST", path, nil, nil)
+}
+
+// withToken returns a client for agent.sock that works for a minute.
+func withToken(ctx context.Context, run string) (*local, error) {
+	minted, err := newToken(ctx, run, wire.TokenMint{LifetimeS: 60})
+	if err != nil {
+		return nil, err
+	}
 	l := localAt(filepath.Join(run, place.AgentSocket))
 	l.token = secret.Of(minted.Token)
-	return l.call(ctx, "POST", path, nil, nil)
+	return l, nil
 }
 
 // callTimeout limits one request to the running agent.

@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
@@ -17,18 +20,28 @@ const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
 	ordersOnly bool
+	number     int64
+}
+
+type signersRemoveOptions struct {
+	number int64
 }
 
 func signersCommand() *command.Command {
 	var add signersAddOptions
+	var remove signersRemoveOptions
 	return &command.Command{Name: "signers", Summary: "manage the keys whose signatures this machine accepts",
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: inDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: command.Flags{command.Bool(&add.ordersOnly, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots")},
+				Flags: command.Flags{command.Bool(&add.ordersOnly, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots"), numberFlag(&add.number)},
 				Run:   inDirs(add.run)},
-			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Run: inDirs(removeSigners)},
+			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
 		}}
+}
+
+func numberFlag(into *int64) command.Flag {
+	return command.Int(into, "number", 0, "when the change was asked for, in `MS` since 1970 (default: now); no addition undoes a later removal")
 }
 
 func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
@@ -53,7 +66,10 @@ func (opts *signersAddOptions) run(_ context.Context, c *command.Call, d place.D
 	case len(keys) > maxKeyFile:
 		return fault.Usagef("standard input is too long (limit %d bytes)", maxKeyFile)
 	}
-	added, err := signers.Add(d.Data, keys, opts.ordersOnly)
+	added, err := signers.AddAt(d.Data, keys, opts.ordersOnly, cmp.Or(signers.Number(opts.number), signers.Now))
+	if errors.Is(err, signers.ErrRemovedSince) {
+		return fault.New(fault.Refused, "signer_removed", "%w", err)
+	}
 	if err != nil {
 		return err
 	}
@@ -61,8 +77,8 @@ func (opts *signersAddOptions) run(_ context.Context, c *command.Call, d place.D
 	return nil
 }
 
-func removeSigners(_ context.Context, c *command.Call, d place.Dirs) error {
-	missing, err := signers.Remove(d.Data, c.Args)
+func (opts *signersRemoveOptions) run(_ context.Context, c *command.Call, d place.Dirs) error {
+	missing, err := signers.Remove(d.Data, c.Args, signers.Number(cmp.Or(opts.number, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"path/filepath"
+	"strconv"
 
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
@@ -12,7 +13,13 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
+type updateOptions struct {
+	signedBy    string
+	noDowngrade bool
+}
+
 func updateCommand() *command.Command {
+	var opts updateOptions
 	return &command.Command{Name: "update", Args: "BUNDLE", Min: 1, Max: 1, Summary: "update the agent from a file on this machine",
 		Help: `BUNDLE is a file from fleet artifact bundle, or the manifest (.json) of an artifact.
 The artifact must be signed with a key that this machine already trusts. The command
@@ -23,11 +30,15 @@ machine returns to the previous one. An older bundle installs the older version.
 
 While sessions run, the update is deferred (exit code 8). The command can run as an
 order: its own session does not count.`,
-		Flags: command.JSONFlags(false), Run: inInstallation(update)}
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
+			command.Bool(&opts.noDowngrade, "no-downgrade", "refuse a version that is older than the one that runs")),
+		Run: inInstallation(opts.run)}
 }
 
-func update(ctx context.Context, c *command.Call, d place.Dirs) error {
-	doc, err := maintain(ctx, c, d, "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile), "update", c.Arg(0))
+func (opts *updateOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+	doc, err := maintain(ctx, c, d, "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
+		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "update", c.Arg(0))
 	return c.Show(doc, err, func() error {
 		words := "updated to"
 		if doc.Steps[len(doc.Steps)-1].Status == wire.StepSkipped {

@@ -111,8 +111,21 @@ func ForOrders(data string) (artifact.Signers, error) {
 // Add adds public keys to the `signers` file, or to `order-signers` if ordersOnly is true. It returns the keys
 // that were not already in that file.
 func Add(data string, keys []byte, ordersOnly bool) (added []wire.Signer, err error) {
+	return AddAt(data, keys, ordersOnly, Now)
+}
+
+// AddAt is like Add, for a change that a person asked for earlier. It adds nothing if a key was removed since.
+func AddAt(data string, keys []byte, ordersOnly bool, number Number) (added []wire.Signer, err error) {
 	more, err := parse(keys, ordersOnly)
 	if err != nil {
+		return nil, err
+	}
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if err := checkNotRemoved(data, more, number); err != nil {
 		return nil, err
 	}
 	err = change(data, ordersOnly, func(have []wire.Signer) []wire.Signer {
@@ -128,7 +141,13 @@ func Add(data string, keys []byte, ordersOnly bool) (added []wire.Signer, err er
 
 // Remove deletes the keys with these fingerprints from `signers` and `order-signers`. It returns the
 // fingerprints that it did not find.
-func Remove(data string, fingerprints []string) (missing []string, err error) {
+func Remove(data string, fingerprints []string, number Number) (missing []string, err error) {
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	unrecorded := recordRemoval(data, fingerprints, number) // the keys go even without the record
 	all, err := List(data)
 	if err != nil {
 		return nil, err
@@ -146,17 +165,12 @@ func Remove(data string, fingerprints []string) (missing []string, err error) {
 			return nil, err
 		}
 	}
-	return missing, nil
+	return missing, unrecorded
 }
 
 // change applies f to the keys in one signers file and saves the result. The function may add or remove keys,
-// but not both, because the file is rewritten only if the number of keys changes.
+// but not both, because the file is rewritten only if the number of keys changes. The caller holds the lock.
 func change(data string, ordersOnly bool, f func([]wire.Signer) []wire.Signer) error {
-	unlock, err := credential.Dir(data).Lock()
-	if err != nil {
-		return err
-	}
-	defer unlock()
 	have, err := read(data, ordersOnly)
 	if err != nil {
 		return err

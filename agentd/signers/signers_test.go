@@ -48,7 +48,7 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 	if err != nil || len(statements) != 1 {
 		t.Errorf("%v, %v", statements, err)
 	}
-	missing, err := Remove(data, []string{ssh.FingerprintSHA256(ciKey), "SHA256:unknown"})
+	missing, err := Remove(data, []string{ssh.FingerprintSHA256(ciKey), "SHA256:unknown"}, 1)
 	if err != nil || !slices.Equal(missing, []string{"SHA256:unknown"}) {
 		t.Errorf("%v, %v", missing, err)
 	}

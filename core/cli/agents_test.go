@@ -251,7 +251,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 
 func TestDryRunConnectsToNothing(t *testing.T) {
 	a := newAgents(t)
-	for _, line := range []string{"stop --all", "start --all", "restart --all", "drain --all", "undrain --all", "sessions --all", "logs --all", "exec --all -- true", "logs web-1"} {
+	for _, line := range []string{"stop --all", "start --all", "drain --all", "undrain --all", "sessions --all", "logs --all", "exec --all -- true", "logs web-1"} {
 		before, after, _ := strings.Cut(line, " --")
 		words := append(strings.Fields(before), "--dry-run")
 		if out, errOut, exit := a.run(append(words, strings.Fields("--"+after)...)...); after != "" && (exit != 0 || strings.Count(out, "would ") != 3) {

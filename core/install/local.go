@@ -20,6 +20,8 @@ import (
 type Local struct {
 	Dirs    place.Dirs
 	Session string // the ID of the session in which this program runs, or ""
+	// NoDowngrade makes Update refuse a version that is older than the one that runs.
+	NoDowngrade bool
 	// Launch, Report and Notef have the same meaning as in Env.
 	Launch func(ctx context.Context, name string) (register.Manager, error)
 	Report func(wire.Step)
@@ -107,29 +109,67 @@ func (l Local) update(ctx context.Context, p *progress, art *artifact.Artifact) 
 		return err
 	}
 	defer inst.stopManager()
-	platform := art.Manifest.OS + "/" + art.Manifest.Arch
-	switch {
-	case platform != inst.facts.String():
+	if platform := art.Manifest.OS + "/" + art.Manifest.Arch; platform != inst.facts.String() {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.facts)
+	}
+	st, err := inst.prepareSwitch(ctx)
+	switch {
+	case err != nil:
+	case st == nil:
+		_, err = repairingUpdate(p, inst, art).run(ctx)
+	case l.NoDowngrade && artifact.Newer(st.Version, art.Manifest.Version):
+		err = fault.New(fault.Refused, "downgrade", "the agent keeps version %s, because %s is older", st.Version, art.Manifest.Version)
+	default:
+		_, err = requestedUpdate(p, inst, art).run(ctx)
+	}
+	return err
+}
+
+// prepareSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
+// agentd is down.
+func (inst *installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus, error) {
+	switch {
 	case inst.found.latched:
-		return fault.New(fault.Refused, "stopped", "cannot update the agent, because a person stopped it").
+		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent, because a person stopped it").
 			WithHint("%s", inst.agentdCommand("start"))
 	case inst.record == nil:
-		return fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
+		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
 			WithHint("to finish the installation, run the bundle as a shell script, such as sh fleet-join.sh")
 	}
 	st, err := inst.status(ctx)
 	if err != nil {
 		inst.planeURL = "the plane" // the real URL is unknown
-		_, err = repairingUpdate(p, inst, art).run(ctx)
-		return err
+		return nil, nil
 	}
 	if st.Credential == wire.CredentialRevoked {
-		return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
+		return nil, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
 	}
 	inst.machine = st.Machine
 	inst.planeURL = st.Plane
-	_, err = requestedUpdate(p, inst, art).run(ctx)
+	return &st, nil
+}
+
+// Rollback returns to the version before the last update, like Env.Rollback.
+func (l Local) Rollback(ctx context.Context) (*wire.Install, error) {
+	p := l.newProgress()
+	return p.doc, withLocalHint(l.rollback(ctx, p))
+}
+
+func (l Local) rollback(ctx context.Context, p *progress) error {
+	inst, err := l.open(ctx, p, (*installation).lockAndRead)
+	if err != nil {
+		return err
+	}
+	defer inst.stopManager()
+	st, err := inst.prepareSwitch(ctx)
+	if err != nil {
+		return err
+	}
+	change := versionChange{progress: p, inst: inst, agentDown: st == nil}
+	if inst.isOnTrial(ctx) {
+		return endTrial(ctx, change)
+	}
+	_, err = returnToPrevious(ctx, change)
 	return err
 }
 

@@ -63,29 +63,30 @@ const SharedRuntime = "/tmp/fleet-agent-"
 
 // Names of the files and subdirectories in the data directory.
 const (
-	ServiceFile      = "service.json"
-	InstallationFile = "installation"
-	SignersFile      = "signers"       // the keys whose signed statements the machine accepts
-	OrderSignersFile = "order-signers" // the keys that can sign only orders
-	LogRequestFile   = "log-request"   // the last log request that agentd answered
-	OrdersFile       = "orders"        // the journal of orders, which also contains the private key that decrypts them
-	LoginFile        = "login.json"    // the environment, umask and resource limits with which orders run
-	GroupsFile       = "groups"        // the account's group IDs, recorded so that the next agentd can detect a removed group
-	RestartingFile   = "restarting"    // written before agentd exits for a restart; kept in the runtime directory instead
-	LatchFile        = "latch"
-	DrainFile        = "drain" // while this file exists, the machine starts no new sessions
-	SessionsDir      = "sessions"
-	WorkspacesDir    = "workspaces"
-	VersionsDir      = "versions"
-	CurrentLink      = "current"
-	PreviousLink     = "previous" // symlink to the version that a rollback returns to
-	LockFile         = "lock"
-	LogDir           = "log"
-	LogFile          = "log/agentd.log"
-	FactsFile        = "facts.json" // what agentd tells its probes
-	FactsDir         = "facts.d"    // files with K=V lines, which the machine reports to the plane
-	HeldFile         = "held"       // names a failed or rolled-back version, which automatic updates skip
-	ListenFile       = "listen"     // the loopback address of the agent's API, if it has one
+	ServiceFile        = "service.json"
+	InstallationFile   = "installation"
+	SignersFile        = "signers"         // the keys whose signed statements the machine accepts
+	OrderSignersFile   = "order-signers"   // the keys that can sign only orders
+	RemovedSignersFile = "removed-signers" // when keys were removed, so that an older order cannot add them again
+	LogRequestFile     = "log-request"     // the last log request that agentd answered
+	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them
+	LoginFile          = "login.json"      // the environment, umask and resource limits with which orders run
+	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
+	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
+	LatchFile          = "latch"
+	DrainFile          = "drain" // while this file exists, the machine starts no new sessions
+	SessionsDir        = "sessions"
+	WorkspacesDir      = "workspaces"
+	VersionsDir        = "versions"
+	CurrentLink        = "current"
+	PreviousLink       = "previous" // symlink to the version that a rollback returns to
+	LockFile           = "lock"
+	LogDir             = "log"
+	LogFile            = "log/agentd.log"
+	FactsFile          = "facts.json" // what agentd tells its probes
+	FactsDir           = "facts.d"    // files with K=V lines, which the machine reports to the plane
+	HeldFile           = "held"       // names a failed or rolled-back version, which automatic updates skip
+	ListenFile         = "listen"     // the loopback address of the agent's API, if it has one
 )
 
 // Names of the files in the runtime directory.

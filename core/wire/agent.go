@@ -115,6 +115,14 @@ type AgentStatus struct {
 	Listen   string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
 }
 
+// RestartedSince reports whether s comes from another run of agentd than "before".
+func (s *AgentStatus) RestartedSince(before *AgentStatus) bool {
+	if s.PID != before.PID {
+		return true
+	}
+	return s.StartedAt != nil && before.StartedAt != nil && !s.StartedAt.Equal(before.StartedAt.Time)
+}
+
 // LastCheck is the result of the agent's most recent check with the plane.
 type LastCheck struct {
 	At        Time    `json:"at"`

@@ -457,15 +457,14 @@ func TestUpdateNamesVersionsAndAsksBeforeDowngrade(t *testing.T) { // R4
 	w := newWorld(t)
 	w.install(w.host(lab.HostSpec{}), "dana", "box")
 	was := w.show("box").Agent.Version
-	w.sys("tar", "-xzf", filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"), "-C", w.dir, "agentd")
 	prints := func(want string, args ...string) {
 		t.Helper()
 		if r := w.run("fleet", args...); r.exit != 0 || !strings.Contains(r.String(), want) {
 			t.Errorf("fleet %v: want %q, got %s", args, want, r)
 		}
 	}
-	next := w.otherArtifact("900.0.0", filepath.Join(w.dir, "agentd")) // the same program under another version
-	older := w.otherArtifact("899.0.0", filepath.Join(w.dir, "agentd"))
+	next := w.repacked("900.0.0")
+	older := w.repacked("899.0.0")
 	prints("would keep "+was, "update", "box", "--dry-run")
 	w.with(next, func() {
 		prints("would update from "+was+" to 900.0.0\n", "update", "--all", "--dry-run")

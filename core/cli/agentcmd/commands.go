@@ -12,7 +12,7 @@ func Commands(via reach.Reach) []*command.Command {
 	return []*command.Command{
 		execCommand(via), shellCommand(via), rshCommand(via), sessionsCommand(via), attachCommand(via), killCommand(via),
 		logsCommand(via), cpCommand(via), fileCommand(via), forwardCommand(via), workspaceCommand(via),
-		stopCommand(via), startCommand(via), restartCommand(via),
+		stopCommand(via), startCommand(via),
 		drainCommand(via), undrainCommand(via), probeCommand(via),
 	}
 }

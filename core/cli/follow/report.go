@@ -3,6 +3,7 @@ package follow
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/view"
@@ -155,6 +156,9 @@ func (r *report) hideCount() { r.setCount("") }
 
 // resultOf returns the result of a member, whose order may not have ended.
 func resultOf(m Member) wire.Result {
+	if m.direct != nil {
+		return *m.direct
+	}
 	result := wire.Result{Machine: m.ID, Name: m.Name}
 	if o := m.Order; o.ID != "" {
 		o.Schema = wire.SchemaOrder
@@ -202,7 +206,7 @@ func (r *report) result(m Member) {
 	case c.JSONLines:
 		c.Print(result) // the console records a failed write
 	case c.JSON, result.Status != "": // only the summary mentions the orders that have not run
-	case errors.Is(m.Err, ErrNamed):
+	case errors.Is(m.Err, ErrNamed), m.direct != nil:
 	case result.Error != nil:
 		NoteFailure(c, label, &fault.Error{Msg: result.Error.Message, Hint: result.Error.Hint})
 	case m.Order.Code != "":
@@ -260,7 +264,7 @@ func (r *report) conclude() error {
 func (r *report) exitStatus() int {
 	if len(r.members) == 1 {
 		only := r.results[r.members[0].ID]
-		if only.Error == nil && only.Status == "" {
+		if r.members[0].direct != nil || only.Error == nil && only.Status == "" {
 			return only.Exit
 		}
 	}
@@ -303,7 +307,12 @@ func (r *report) printSummary(c *command.Call) {
 		}
 	}
 	if !submitted {
-		c.Notef("no order is known to have reached the plane")
+		if slices.ContainsFunc(r.members, func(m Member) bool { return m.direct == nil }) {
+			c.Notef("no order is known to have reached the plane")
+		}
+		if len(r.members) > 1 && slices.ContainsFunc(r.members, func(m Member) bool { return m.direct != nil }) {
+			c.Notef("%s", r.counts())
+		}
 		return
 	}
 	if r.detached {

@@ -20,6 +20,26 @@ type Member struct {
 	Order wire.OrderRecord
 	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
 	Err error
+
+	direct *wire.Result // see Direct
+}
+
+// Direct returns a member whose result is known without an order, so that one summary covers all machines of a
+// command. If the call prints text, Direct prints the result.
+func Direct(c *command.Call, m fanout.Machine, outcome fanout.Outcome, err error) Member {
+	result := &wire.Result{Machine: m.ID, Name: m.Name, OK: err == nil, Status: outcome.Status, Document: outcome.Document}
+	if f := fault.Of(err); f != nil {
+		result.Exit = f.Exit
+		result.Error = &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
+	}
+	switch {
+	case c.WantsJSON(), outcome.Status == wire.StatusNotBegun:
+	case err != nil:
+		NoteFailure(c, m.Label(), err)
+	default:
+		c.Notef("%s: %s", m.Label(), outcome.Words)
+	}
+	return Member{Machine: m, direct: result}
 }
 
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
@@ -146,6 +166,10 @@ func (w *Watch) begin(members []Member) *watching {
 	s := &watching{Watch: w, report: newReport(w, members), finished: make(chan task, pickUpsAtOnce+outputsAtOnce), progressed: time.Now()}
 	var orders []wire.OrderRecord
 	for _, m := range members {
+		if m.direct != nil {
+			s.report.result(m)
+			continue
+		}
 		s.members = append(s.members, &watched{Member: m, pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
 		if m.Err == nil {
 			orders = append(orders, m.Order)

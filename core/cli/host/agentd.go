@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/wire"
 )
 
 // agentdCall is a command of agentd that fleet runs over SSH on each selected machine.
@@ -18,14 +19,19 @@ type agentdCall struct {
 	outcome func(out []byte, err error, many bool) (fanout.Outcome, error)
 	// table, if set, prints the successful results together.
 	table func([]fanout.Done) error
+	// orOrder and asOrder are set if the command has --or-order. The order gets orderInput as its standard input.
+	orOrder    *orOrderOptions
+	asOrder    func(wire.MachineAgent) (choreOrder, error)
+	orderInput []byte
 }
 
 func (call agentdCall) run(ctx context.Context, e *env, c *command.Call) error {
-	sel, err := call.spec.Parse(c)
-	if err != nil {
-		return err
+	if call.orOrder != nil {
+		if err := call.orOrder.check(c); err != nil {
+			return err
+		}
 	}
-	machines, err := sel.Machines(ctx, c, fanout.Linked)
+	sel, err := call.spec.Parse(c)
 	if err != nil {
 		return err
 	}
@@ -37,11 +43,19 @@ func (call agentdCall) run(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+	overSSH := func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 		if o.Link == nil {
 			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 		}
 		out, err := installer.Agentd(ctx, *o.Link, call.input, call.args...)
 		return call.outcome(out, err, sel.Many())
-	}, call.table)
+	}
+	if call.orOrder != nil && call.orOrder.on {
+		return call.orOrder.run(ctx, e, chore{spec: call.spec, overSSH: overSSH, asOrder: call.asOrder, input: call.orderInput})
+	}
+	machines, err := sel.Machines(ctx, c, fanout.Linked)
+	if err != nil {
+		return err
+	}
+	return sel.Each(ctx, c, machines, overSSH, call.table)
 }

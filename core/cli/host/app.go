@@ -57,6 +57,7 @@ func ownCommands(b Build, via reach.Reach) []*command.Command {
 		loginCommand(b),
 		pluginCommand(b),
 		proxyCommand(b),
+		restartCommand(b, via),
 		rollbackCommand(b),
 		runCommand(b, via),
 		signChangeCommand(b),

@@ -4,9 +4,11 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -40,39 +42,93 @@ func selectLinked(ctx context.Context, c *command.Call, spec fanout.Spec) (*fano
 }
 
 func changeSelected(ctx context.Context, e *env, c *command.Call, sel *fanout.Selection, machines []fanout.Machine, done string, change machineChange) error {
+	changer, err := newChanger(e, done, change)
+	if err != nil {
+		return err
+	}
+	defer changer.client.Close()
+	changer.showsSteps = !sel.Many()
+	return sel.Each(ctx, c, machines, changer.do, nil)
+}
+
+// changeOrOrder is like changeMachines, for --or-order.
+func changeOrOrder(ctx context.Context, e *env, opts *orOrderOptions, ch chore, done string, change machineChange) error {
+	changer, err := newChanger(e, done, change)
+	if err != nil {
+		return err
+	}
+	defer changer.client.Close()
+	ch.overSSH = func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+		outcome, err := changer.do(ctx, o)
+		doc, _ := outcome.Document.(*wire.Install)
+		if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
+			// The connection worked at first, so the change may have happened. A second rollback would undo it.
+			err = fault.New(fault.Failure, f.Code, "%s", f.Msg).WithHint("the machine gets no order, because SSH has reached it; fleet show %s prints its state", command.Quote(o.Label()))
+		}
+		return outcome, err
+	}
+	return opts.run(ctx, e, ch)
+}
+
+// changer applies a machineChange over SSH. The caller must close its client.
+type changer struct {
+	client     *planeclient.Client
+	installer  *install.Env
+	change     machineChange
+	done       string
+	showsSteps bool
+}
+
+func newChanger(e *env, done string, change machineChange) (*changer, error) {
 	p, client, err := e.plane()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer client.Close()
-	in, err := e.installer(p, client)
+	installer, err := e.installer(p, client)
 	if err != nil {
-		return err
+		client.Close()
+		return nil, err
 	}
-	return sel.Each(ctx, c, machines, func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-		if o.Link == nil {
-			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
+	return &changer{client: client, installer: installer, change: change, done: done}, nil
+}
+
+func (ch *changer) do(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+	if o.Link == nil {
+		return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
+	}
+	installer := *ch.installer
+	if ch.showsSteps {
+		progress := showProgress(o.Call, &installer)
+		defer progress.done()
+	}
+	doc, err := ch.change(ctx, &installer, *o.Link)
+	if err != nil {
+		return fanout.Outcome{Document: doc}, err
+	}
+	if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
+		if m, err := ch.client.Machine(ctx, o.ID); err == nil {
+			a.Version = m.Agent.Version
 		}
-		one := *in
-		if !sel.Many() {
-			progress := showProgress(c, &one)
-			defer progress.done()
-		}
-		doc, err := change(ctx, &one, *o.Link)
-		if err != nil {
-			return fanout.Outcome{Document: doc}, err
-		}
-		if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
-			if m, err := client.Machine(ctx, o.ID); err == nil {
-				a.Version = m.Agent.Version
-			}
-		}
-		words := doneWords(done, doc)
-		return fanout.Outcome{Document: doc, Words: words, Show: func(c *command.Call) error {
-			_, err := c.Stdout.Printf("%s  %s  %s\n", o.ID, o.Name, words)
-			return err
-		}}, nil
-	}, nil)
+	}
+	outcome := wordsOutcome(o, doneWords(ch.done, doc))
+	outcome.Document = doc
+	return outcome, nil
+}
+
+// wordsOutcome returns an outcome that is printed in the same form for one machine as for many.
+func wordsOutcome(o *fanout.One, words string) fanout.Outcome {
+	return fanout.Outcome{Words: words, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s  %s\n", o.ID, o.Name, words)
+		return err
+	}}
+}
+
+func idsOf(machines []fanout.Machine) []string {
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	return ids
 }
 
 // doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.

@@ -22,8 +22,12 @@ type windowOptions struct {
 func (o *windowOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.notBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").WasSet(&o.notBeforeSet),
-		command.String(&o.expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").WasSet(&o.expiresSet),
+		o.expiresFlag(),
 	}
+}
+
+func (o *windowOptions) expiresFlag() command.Flag {
+	return command.String(&o.expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").WasSet(&o.expiresSet)
 }
 
 // apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.

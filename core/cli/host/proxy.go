@@ -18,8 +18,8 @@ func proxyCommand(b Build) *command.Command {
 	return &command.Command{
 		Name:    "proxy",
 		Summary: "manage the proxy through which machines reach the plane",
-		Help: `The plane does not know the address of a proxy, so these commands connect over SSH.
-On this computer, fleet uses HTTPS_PROXY and NO_PROXY.`,
+		Help: `The plane does not know the address of a proxy, so these commands connect over SSH,
+unless set has --or-order. On this computer, fleet uses HTTPS_PROXY and NO_PROXY.`,
 		Sub: []*command.Command{proxyShowCommand(b), proxySetCommand(b)},
 	}
 }
@@ -41,8 +41,9 @@ func runProxyShow(ctx context.Context, e *env, c *command.Call) error {
 }
 
 type proxySetOptions struct {
-	proxy proxyflag.Options
-	force bool
+	proxy   proxyflag.Options
+	force   bool
+	orOrder orOrderOptions
 }
 
 func proxySetCommand(b Build) *command.Command {
@@ -52,9 +53,11 @@ func proxySetCommand(b Build) *command.Command {
 		Args:    "MACHINE…|SELECTOR --proxy URL",
 		Summary: "change the proxy of machines",
 		Help: `Each machine first tests the new setting, and keeps its old one if the plane does not
-answer. The agent uses the new setting at once. Sessions continue.`,
+answer. The agent uses the new setting at once. Sessions continue.
+
+` + orOrderHelp,
 		Max:   -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags()),
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags(), opts.orOrder.flags()),
 		Run:   withEnv(b, opts.run),
 	}
 }
@@ -69,6 +72,9 @@ func (opts *proxySetOptions) run(ctx context.Context, e *env, c *command.Call) e
 		args = append(args, "--force")
 	}
 	call := agentdCall{spec: proxySpec, args: append(args, "--json"), input: input, outcome: proxyOutcome}
+	call.orOrder = &opts.orOrder
+	call.asOrder = func(wire.MachineAgent) (choreOrder, error) { return agentdOrder(args...), nil }
+	call.orderInput = input
 	return call.run(ctx, e, c)
 }
 

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
@@ -12,23 +13,40 @@ import (
 
 var rollbackSpec = fanout.Spec{Does: "roll back", Several: true, Linked: true}
 
+type rollbackOptions struct {
+	orOrder orOrderOptions
+}
+
 func rollbackCommand(b Build) *command.Command {
+	opts := new(rollbackOptions)
 	return &command.Command{
 		Name:    "rollback",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "return machines to the version before the last update",
 		Help: `Running sessions continue. If the previous version does not check in, the machine
-returns to the current one by itself. A second rollback undoes the first.`,
+returns to the current one by itself. A second rollback undoes the first.
+
+` + orOrderHelp,
 		Max:   -1,
-		Flags: command.JSONFlags(true).With(rollbackSpec.Flags()...),
-		Run:   withEnv(b, runRollback),
+		Flags: slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.flags()),
+		Run:   withEnv(b, opts.run),
 	}
 }
 
-func runRollback(ctx context.Context, e *env, c *command.Call) error {
+func (opts *rollbackOptions) run(ctx context.Context, e *env, c *command.Call) error {
+	if err := opts.orOrder.check(c); err != nil {
+		return err
+	}
+	if opts.orOrder.on {
+		return changeOrOrder(ctx, e, &opts.orOrder, chore{spec: rollbackSpec, asOrder: rollbackOrder}, "rolled back", rollBack)
+	}
 	return changeMachines(ctx, e, c, rollbackSpec, "rolled back", rollBack)
 }
 
 func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
 	return in.Rollback(ctx, link)
+}
+
+func rollbackOrder(agent wire.MachineAgent) (choreOrder, error) {
+	return agentdOrder("rollback"), requireNewAgent(agent)
 }

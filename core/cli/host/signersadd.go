@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
@@ -11,12 +12,14 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/wire"
 )
 
 type signersAddOptions struct {
 	keyFile    string
 	keyFileSet bool
 	ordersOnly bool
+	orOrder    orOrderOptions
 }
 
 func signersAddCommand(b Build) *command.Command {
@@ -25,12 +28,12 @@ func signersAddCommand(b Build) *command.Command {
 		Name:    "add",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "add your login key, or the keys in a file",
-		Help:    "Use --orders-only for the key of a script or a CI system.",
+		Help:    "Use --orders-only for the key of a script or a CI system.\n\n" + orOrderHelp,
 		Max:     -1,
 		Flags: signersFlags(
 			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").WasSet(&opts.keyFileSet),
 			command.Bool(&opts.ordersOnly, "orders-only", "let the keys sign orders, but not a new URL or root certificate of the plane"),
-		),
+		).With(opts.orOrder.flags()...),
 		Run: withEnv(b, opts.run),
 	}
 }
@@ -43,6 +46,13 @@ func (opts *signersAddOptions) run(ctx context.Context, e *env, c *command.Call)
 	call := agentdCall{spec: signersSpec, args: []string{"signers", "add"}, input: keys, outcome: addedOutcome}
 	if opts.ordersOnly {
 		call.args = append(call.args, "--orders-only")
+	}
+	number := changeNumber()
+	call.orOrder = &opts.orOrder
+	call.asOrder = func(agent wire.MachineAgent) (choreOrder, error) {
+		// The keys are an argument, so that fleet order retry has them.
+		const script = `keys=$1; shift; printf %s "$keys" | "$FLEET_AGENTD" "$@"`
+		return shellOrder(script, slices.Concat([]string{string(keys)}, call.args, []string{number})...), requireNewAgent(agent)
 	}
 	return call.run(ctx, e, c)
 }

@@ -3,16 +3,19 @@ package host
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/wire"
 )
 
 type signersRemoveOptions struct {
 	fingerprints []string
+	orOrder      orOrderOptions
 }
 
 func signersRemoveCommand(b Build) *command.Command {
@@ -21,10 +24,11 @@ func signersRemoveCommand(b Build) *command.Command {
 		Name:    "rm",
 		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
 		Summary: "remove a signer from machines",
-		Help:    "Orders that the key signed are refused from now on, including those that are already waiting.",
-		Max:     -1,
-		Flags:   signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")),
-		Run:     withEnv(b, opts.run),
+		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n\n" + orOrderHelp +
+			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
+		Max:   -1,
+		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.flags()...),
+		Run:   withEnv(b, opts.run),
 	}
 }
 
@@ -38,7 +42,24 @@ func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Ca
 		}
 	}
 	call := agentdCall{spec: signersSpec, args: append([]string{"signers", "rm"}, opts.fingerprints...), outcome: opts.outcome}
+	number := changeNumber()
+	call.orOrder = &opts.orOrder
+	call.asOrder = func(agent wire.MachineAgent) (choreOrder, error) { return opts.order(agent, number), nil }
 	return call.run(ctx, e, c)
+}
+
+// order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
+// for the orders that the key has signed. A machine that lacks the key has not failed.
+func (opts *signersRemoveOptions) order(agent wire.MachineAgent, number string) choreOrder {
+	script := fmt.Sprintf(`"$FLEET_AGENTD" signers rm "$@"; code=$?; [ $code = %d ] || exit $code`, fault.NotFound)
+	order := shellOrder(script, opts.fingerprints...)
+	if isNewAgent(agent) {
+		order = shellOrder(script, append([]string{number}, opts.fingerprints...)...)
+		order.Repair = true
+	}
+	order.InTurn = false
+	order.Life = wire.MaxOrderLife
+	return order
 }
 
 // outcome does not report a machine that lacks a key as failed, if the key is removed from several machines.

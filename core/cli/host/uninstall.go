@@ -18,6 +18,7 @@ type uninstallOptions struct {
 	destination    destinationOptions
 	scope          string
 	acceptLostWork bool
+	orOrder        orOrderOptions
 }
 
 var uninstallSpec = fanout.Spec{Does: "uninstall", Several: true, Linked: true, Destructive: true}
@@ -38,9 +39,11 @@ fleet refuses to uninstall a machine with workspaces or running sessions. Remove
 with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
 workspaces with everything in them, including commits that were not pushed, and runs no
 cleanup scripts. It keeps the files of workspaces that were created with --root. The
-commands of running sessions continue, but nobody can reach them.`,
+commands of running sessions continue, but nobody can reach them.
+
+` + orOrderHelp,
 		Max: -1,
-		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), command.Flags{
+		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.flags(), command.Flags{
 			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
 		}),
 		Run: withEnv(b, opts.run),
@@ -55,8 +58,18 @@ func (opts *uninstallOptions) hostFlags() command.Flags {
 // run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
 // such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
 func (opts *uninstallOptions) run(ctx context.Context, e *env, c *command.Call) error {
-	if strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != "" {
+	if err := opts.orOrder.check(c); err != nil {
+		return err
+	}
+	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
+	switch {
+	case isHost && opts.orOrder.on:
+		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
+	case isHost:
 		return opts.uninstallHost(ctx, e, c)
+	case opts.orOrder.on:
+		ch := chore{spec: uninstallSpec, asOrder: opts.order, after: deleteUninstalled}
+		return changeOrOrder(ctx, e, &opts.orOrder, ch, "uninstalled", opts.uninstallMachine)
 	}
 	return changeMachines(ctx, e, c, uninstallSpec, "uninstalled", opts.uninstallMachine)
 }

@@ -18,6 +18,7 @@ type updateOptions struct {
 	yes        bool
 	timeout    time.Duration
 	timeoutSet bool
+	orOrder    orOrderOptions
 }
 
 var updateSpec = fanout.Spec{Does: "update", Several: true, Linked: true, Previews: true}
@@ -36,6 +37,9 @@ previous one by itself. While sessions run on a machine, its update is deferred;
 --dry-run shows from which version to which each machine would go. If the version of this
 fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
 
+` + orOrderHelp + ` The orders need a depot (fleet help depot), and wait until
+nothing else runs on their machines.
+
 fleet also updates machines automatically. When you connect to a machine that runs an
 older version, the process that shares SSH connections (fleet help mux) updates it
 after its sessions, forwards and copies end. The next command reports the update on
@@ -46,7 +50,7 @@ with the current one. fleet update does.
 --updates notice only reports that a newer version exists, and --updates never turns
 automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
 		Max: -1,
-		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), command.Flags{
+		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.flags(), command.Flags{
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
 			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").WasSet(&opts.timeoutSet),
@@ -59,11 +63,21 @@ func (opts *updateOptions) run(ctx context.Context, e *env, c *command.Call) err
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
+	if err := opts.orOrder.check(c); err != nil {
+		return err
+	}
+	if opts.orOrder.on {
+		return opts.updateOrOrder(ctx, e, c)
+	}
 	sel, machines, err := selectLinked(ctx, c, updateSpec)
 	if err != nil {
 		return err
 	}
-	plan, err := planUpdate(ctx, e, machines)
+	var plan updatePlan
+	agents, err := reportedAgents(ctx, e, machines)
+	if err == nil {
+		err = plan.load(e, agents)
+	}
 	if err != nil && sel.DryRun { // a real update goes on, and reports its own errors
 		c.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
 	}
@@ -74,6 +88,16 @@ func (opts *updateOptions) run(ctx context.Context, e *env, c *command.Call) err
 		return err
 	}
 	return changeSelected(ctx, e, c, sel, machines, "updated", opts.update)
+}
+
+func (opts *updateOptions) updateOrOrder(ctx context.Context, e *env, c *command.Call) error {
+	plan := new(updatePlan)
+	ch := chore{spec: updateSpec, asOrder: plan.order, preview: plan.words}
+	ch.load = func(agents map[string]wire.MachineAgent) error { return plan.load(e, agents) }
+	ch.confirm = func(ctx context.Context, machines []fanout.Machine) error {
+		return plan.confirmDowngrades(ctx, c, machines, opts.yes)
+	}
+	return changeOrOrder(ctx, e, &opts.orOrder, ch, "updated", opts.update)
 }
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {

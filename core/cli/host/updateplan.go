@@ -2,7 +2,9 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"fleet.example/fleet/core/artifact"
@@ -17,42 +19,42 @@ import (
 type versionStep struct {
 	from string // as the machine reported it to the plane
 	to   string
-	err  error // why this computer has no version for the machine
 }
 
 func (s versionStep) downgrades() bool { return artifact.Newer(s.from, s.to) }
 
-// updatePlan holds the step of each machine, by ID. It lacks a machine that has not reported its platform.
-type updatePlan map[string]versionStep
+// updatePlan knows the versions of an update before it starts. The zero value knows none.
+type updatePlan struct {
+	agents  map[string]wire.MachineAgent // by machine ID
+	signers artifact.Signers
+	targets map[string]updateTarget // by platform
+}
 
-// planUpdate finds the steps without connecting to a machine.
-func planUpdate(ctx context.Context, e *env, machines []fanout.Machine) (updatePlan, error) {
+// updateTarget is the artifact for a platform, or the reason why this computer has none.
+type updateTarget struct {
+	*artifact.Artifact
+	err error
+}
+
+// load finds the artifacts for the agents, without connecting to a machine.
+func (p *updatePlan) load(e *env, agents map[string]wire.MachineAgent) error {
 	signers, err := e.signers()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	agents, err := reportedAgents(ctx, e, machines)
-	if err != nil {
-		return nil, err
-	}
-	plan := updatePlan{}
-	targets := map[string]versionStep{} // by platform, because verifying an artifact reads all of it
-	for id, agent := range agents {
-		platform := agent.OS + "/" + agent.Arch
-		step, known := targets[platform]
-		if !known {
-			var found *artifact.Artifact
-			found, step.err = artifact.Find(e.artifactDirs(), agent.OS, agent.Arch, signers)
-			if step.err == nil {
-				step.to = found.Manifest.Version
-			}
-			targets[platform] = step
+	*p = updatePlan{agents: agents, signers: signers, targets: map[string]updateTarget{}}
+	for _, agent := range agents {
+		platform := platformOf(agent)
+		if _, known := p.targets[platform]; known || !artifact.SupportedPlatform(agent.OS, agent.Arch) {
+			continue
 		}
-		step.from = view.Clean(agent.Version)
-		plan[id] = step
+		found, err := artifact.Find(e.artifactDirs(), agent.OS, agent.Arch, signers)
+		p.targets[platform] = updateTarget{found, err}
 	}
-	return plan, nil
+	return nil
 }
+
+func platformOf(agent wire.MachineAgent) string { return agent.OS + "/" + agent.Arch }
 
 // reportedAgents returns what the machines have told the plane about their agents, by ID.
 func reportedAgents(ctx context.Context, e *env, machines []fanout.Machine) (map[string]wire.MachineAgent, error) {
@@ -61,49 +63,86 @@ func reportedAgents(ctx context.Context, e *env, machines []fanout.Machine) (map
 		return nil, err
 	}
 	defer client.Close()
-	ids := make([]string, len(machines))
-	for i, m := range machines {
-		ids[i] = m.ID
-	}
-	rows, err := client.Resolve(ctx, ids)
-	if err != nil {
-		return nil, err
-	}
-	agents := map[string]wire.MachineAgent{}
+	rows, err := client.Resolve(ctx, idsOf(machines))
+	return agentsOf(rows), err
+}
+
+func agentsOf(rows map[string]wire.Machine) map[string]wire.MachineAgent {
+	agents := make(map[string]wire.MachineAgent, len(rows))
 	for id, m := range rows {
-		if artifact.SupportedPlatform(m.Agent.OS, m.Agent.Arch) {
-			agents[id] = m.Agent
-		}
+		agents[id] = m.Agent
 	}
-	return agents, nil
+	return agents
+}
+
+// step returns the versions for a machine with this agent. If the error is nil, both are known.
+func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
+	target, known := p.targets[platformOf(agent)]
+	if !known {
+		return versionStep{}, errNoPlatform
+	}
+	if target.err != nil {
+		return versionStep{}, target.err
+	}
+	return versionStep{from: view.Clean(agent.Version), to: target.Manifest.Version}, nil
+}
+
+var errNoPlatform = errors.New("the machine has not reported its platform")
+
+// words says what a dry run would do to a machine.
+func (p *updatePlan) words(m fanout.Machine) string {
+	step, err := p.step(p.agents[m.ID])
+	switch {
+	case err == errNoPlatform:
+		return "would update"
+	case err != nil:
+		return "would update, but " + fault.Of(err).Msg
+	case step.from == step.to:
+		return "would keep " + step.to
+	case step.downgrades():
+		return fmt.Sprintf("would update from %s to the older %s", step.from, step.to)
+	}
+	return fmt.Sprintf("would update from %s to %s", step.from, step.to)
 }
 
 // preview returns the result of a dry run for one machine.
-func (p updatePlan) preview(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
+func (p *updatePlan) preview(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
 	if o.Link == nil {
 		return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 	}
-	step, known := p[o.ID]
-	var outcome fanout.Outcome
-	switch {
-	case !known:
-		outcome.Words = "would update"
-	case step.err != nil:
-		outcome.Words = "would update, but " + fault.Of(step.err).Msg
-	case step.from == step.to:
-		outcome.Words = "would keep " + step.to
-	default:
-		outcome.Words = fmt.Sprintf("would update from %s to %s", step.from, step.to)
-		if step.downgrades() {
-			outcome.Words += ", which is older"
-		}
+	outcome := wordsOutcome(o, p.words(o.Machine))
+	if step, _ := p.step(p.agents[o.ID]); step.from != step.to {
 		outcome.Changes = []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
 	}
-	outcome.Show = func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s  %s\n", o.ID, o.Name, outcome.Words)
-		return err
-	}
 	return outcome, nil
+}
+
+// order returns the order that updates a machine with this agent. The artifact travels through the depot.
+//
+// This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
+// plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
+func (p *updatePlan) order(agent wire.MachineAgent) (choreOrder, error) {
+	step, err := p.step(agent)
+	if err != nil {
+		return choreOrder{}, err
+	}
+	if step.from == step.to {
+		return choreOrder{needless: "already runs " + step.to}, nil
+	}
+	archive, err := filepath.Abs(p.targets[platformOf(agent)].Path)
+	if err != nil {
+		return choreOrder{}, err
+	}
+	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
+	args := []string{"update", "--signed-by", string(p.signers.Format())}
+	if !step.downgrades() {
+		args = append(args, "--no-downgrade")
+	}
+	order := agentdOrder(append(args, filepath.Base(manifest))...)
+	order.Files = []wire.Exact{wire.Exact(manifest), wire.Exact(manifest + ".sig"), wire.Exact(archive)}
+	order.Alone = true
+	order.Replaces = "fleet-update"
+	return order, requireNewAgent(agent)
 }
 
 // namedDowngrades is the most machines that the warning about a downgrade names.
@@ -111,10 +150,10 @@ const namedDowngrades = 5
 
 // confirmDowngrades warns if the update takes machines to an older version, and asks a person at a terminal whether
 // to go on. A script cannot be asked, and gets only the warning.
-func (p updatePlan) confirmDowngrades(ctx context.Context, c *command.Call, machines []fanout.Machine, yes bool) error {
+func (p *updatePlan) confirmDowngrades(ctx context.Context, c *command.Call, machines []fanout.Machine, yes bool) error {
 	var older []string
 	for _, m := range machines {
-		if step := p[m.ID]; step.downgrades() {
+		if step, _ := p.step(p.agents[m.ID]); step.downgrades() {
 			older = append(older, fmt.Sprintf("%s from %s to %s", m.Label(), step.from, step.to))
 		}
 	}

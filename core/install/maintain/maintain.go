@@ -1,4 +1,4 @@
-// Package maintain updates and removes the agent on the local machine.
+// Package maintain updates, rolls back and removes the agent on the local machine.
 //
 // The steps are in core/install, and need the service manager plugins. agentd must stay small, so `agentd
 // update`, `agentd uninstall` and `agentd enroll` delegate the steps to fleet-plugins. Both programs always
@@ -41,6 +41,7 @@ type outcome struct {
 type options struct {
 	local          install.Local
 	signers        string
+	signedBy       string
 	acceptLostWork bool
 }
 
@@ -55,9 +56,11 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.StringVar(&o.local.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
 	f.StringVar(&o.local.Session, "session", "", "`ID` of the session in which this program runs")
 	f.StringVar(&o.signers, "artifact-signers", "", "`file` with the public keys that verify artifacts")
+	f.StringVar(&o.signedBy, "signed-by", "", "public `key` that replaces those of --artifact-signers")
+	f.BoolVar(&o.local.NoDowngrade, "no-downgrade", false, "refuse an older version")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
-		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | check-uninstall | uninstall")
+		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | check-uninstall | uninstall")
 		return fault.Usage
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -94,6 +97,8 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 		return o.local.CheckUninstall(ctx, o.acceptLostWork)
 	case "uninstall":
 		return o.local.Uninstall(ctx, o.acceptLostWork)
+	case "rollback":
+		return o.local.Rollback(ctx)
 	case "switch": // the version directory exists already
 		return o.update(ctx, artifact.OpenManifest, file)
 	case "update":
@@ -107,11 +112,14 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 
 func (o options) update(ctx context.Context, open func(string, artifact.Signers) (*artifact.Artifact, error), file string) (*wire.Install, error) {
 	signers, err := artifact.LoadSigners(o.signers)
+	if o.signedBy != "" {
+		signers, err = artifact.ParseSigners([]byte(o.signedBy))
+	}
 	if err != nil {
 		return nil, err
 	}
 	a, err := open(file, signers)
-	if errors.Is(err, artifact.ErrUntrusted) {
+	if errors.Is(err, artifact.ErrUntrusted) && o.signedBy == "" {
 		return nil, fault.Of(err).WithHint("this machine trusts the keys in %s; to make it trust the keys in a bundle, verify the bundle's SHA-256 and then run the bundle with sh", o.signers)
 	}
 	if err != nil {

@@ -119,24 +119,33 @@ type Outcome struct {
 // Do performs the command on one machine.
 type Do func(ctx context.Context, o *One) (Outcome, error)
 
+const orOrder = "add --or-order"
+
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
-	"exec":      "fleet run MACHINE -- CMD",
-	"logs":      "fleet logs MACHINE --request --wait",
-	"update":    "create a bundle with fleet artifact bundle, then run it on the machine",
-	"rollback":  "run agentd update with an older bundle on the machine",
-	"uninstall": "run agentd uninstall on the machine",
-	"signers":   "run agentd signers on the machine",
-	"start":     "run agentd start on the machine",
-	"stop":      "run agentd stop on the machine",
+	"exec":        "fleet run MACHINE -- CMD",
+	"logs":        "fleet logs MACHINE --request --wait",
+	"update":      orOrder,
+	"rollback":    orOrder,
+	"restart":     orOrder,
+	"uninstall":   orOrder,
+	"signers add": orOrder,
+	"signers rm":  orOrder,
+	"signers ls":  `fleet run MACHINE -- sh -c '"$FLEET_AGENTD" signers ls'`,
+	"proxy set":   orOrder,
+	"start":       "run agentd start on the machine",
+	"stop":        "run agentd stop on the machine",
 }
 
 // NoDestination returns the error that command c reports when a machine has no link.
 func NoDestination(c *command.Call, m Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
-	if usage := strings.Fields(c.Usage); len(usage) > 1 && withoutSSH[usage[1]] != "" {
-		hint += "\nwithout SSH: " + strings.Replace(withoutSSH[usage[1]], "MACHINE", name, 1)
+	_, usage, _ := strings.Cut(c.Usage, " ")
+	for words, instead := range withoutSSH {
+		if strings.HasPrefix(usage+" ", words+" ") {
+			hint += "\nwithout SSH: " + strings.Replace(instead, "MACHINE", name, 1)
+		}
 	}
 	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
 }

@@ -6,22 +6,15 @@ import (
 
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
 )
 
-func restartCommand(via reach.Reach) *command.Command {
-	spec := fanout.Spec{Does: "restart", Linked: true}
-	return &command.Command{
-		Name:    "restart",
-		Args:    "MACHINE|SELECTOR",
-		Summary: "restart the agent of a machine",
-		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.",
-		Max:     1,
-		Flags:   command.JSONFlags(true).With(spec.Flags()...),
-		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, restartAgent) },
+// Restart returns the work of fleet restart on one machine.
+func Restart(via reach.Reach) fanout.Do {
+	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return changeStateOf(ctx, one, via, restartAgent)
 	}
 }
 
@@ -45,7 +38,7 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 	defer cancel()
 	for {
 		s, err := a.Status(ctx)
-		if err == nil && isNewProcess(before, s) {
+		if err == nil && s.RestartedSince(before) {
 			return s, nil
 		}
 		select {
@@ -54,12 +47,4 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
-}
-
-// isNewProcess reports whether two answers come from different processes.
-func isNewProcess(before, after *wire.AgentStatus) bool {
-	if after.PID != before.PID {
-		return true
-	}
-	return after.StartedAt != nil && before.StartedAt != nil && !after.StartedAt.Equal(before.StartedAt.Time)
 }

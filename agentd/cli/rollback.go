@@ -1,0 +1,25 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/place"
+)
+
+func rollbackCommand() *command.Command {
+	return &command.Command{Name: "rollback", Summary: "return to the version that ran before the last update",
+		Help: `Running sessions continue. If the previous version does not check in, the machine
+returns to the current one. A second rollback undoes the first. The command can run
+as an order.`,
+		Flags: command.JSONFlags(false), Run: inInstallation(runRollback)}
+}
+
+func runRollback(ctx context.Context, c *command.Call, d place.Dirs) error {
+	doc, err := maintain(ctx, c, d, "rollback")
+	return c.Show(doc, err, func() error {
+		_, err := c.Stdout.Println("rolled back to", cmp.Or(doc.Artifact.Version, doc.Artifact.SHA256))
+		return err
+	})
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"text/tabwriter"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/wire"
+)
+
+func sessionsCommand() *command.Command {
+	return &command.Command{Name: "sessions", Summary: "list the sessions and orders that run or have run",
+		Help:  "agentd output prints the output of an order. Orders that still wait at the plane are not listed.",
+		Flags: command.JSONFlags(false), Run: inDirs(runSessions)}
+}
+
+func runSessions(ctx context.Context, c *command.Call, d place.Dirs) error {
+	agent, err := withToken(ctx, d.Runtime)
+	if err != nil {
+		return err
+	}
+	var list wire.Sessions
+	err = agent.call(ctx, "GET", wire.PathSessions, nil, &list)
+	return c.Show(list, err, func() error {
+		if len(list.Sessions) == 0 {
+			c.Notef("no sessions")
+			return nil
+		}
+		table := tabwriter.NewWriter(c.Stdout.Raw(), 0, 0, 2, ' ', 0)
+		fmt.Fprintln(table, "SESSION\tORDER\tSTARTED\tSTATE\tEXIT\tCOMMAND")
+		for _, s := range list.Sessions {
+			exit := ""
+			if s.Exit != nil {
+				exit = strconv.Itoa(s.Exit.Code)
+			}
+			started := s.StartedAt.Local().Format(time.DateTime)
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", s.ID, dash(printable.Line(s.Order)), started, s.State, dash(exit), printable.Line(s.Argv0))
+		}
+		return table.Flush()
+	})
+}

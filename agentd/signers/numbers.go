@@ -1,0 +1,90 @@
+package signers
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// Number says where a change of the signers stands among all changes. It is the time at which a person asked for
+// the change, in milliseconds since 1970.
+//
+// The plane decides when an order arrives, so an order that adds a key can arrive after the key was removed. The
+// machine therefore records the number of each removal, and refuses an addition with a lower one (R37). The record
+// is written before the key is removed, and also if the machine does not have the key yet. Both happen under the
+// lock of the signers.
+type Number int64
+
+// Now is the number of an addition that a person makes on the machine or over SSH. No removal is later.
+const Now Number = 1<<63 - 1
+
+// ErrRemovedSince means that an addition is older than a removal of the same key.
+var ErrRemovedSince = errors.New("the key was removed after this change was signed")
+
+// removals holds the number of the latest removal of each key, by fingerprint.
+type removals map[string]Number
+
+func readRemovals(data string) (removals, error) {
+	file := filepath.Join(data, place.RemovedSignersFile)
+	all := removals{}
+	b, err := durable.ReadPrivate(file, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return all, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, &all)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", file, err)
+	}
+	return all, nil
+}
+
+// checkNotRemoved returns an error if one of the keys was removed at the number or later.
+func checkNotRemoved(data string, keys []wire.Signer, number Number) error {
+	if number == Now {
+		return nil
+	}
+	removed, err := readRemovals(data)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if removed[key.Fingerprint] >= number {
+			return fmt.Errorf("cannot add %s: %w", key.Fingerprint, ErrRemovedSince)
+		}
+	}
+	return nil
+}
+
+// recordRemoval keeps the latest maxKeys removals. It replaces a damaged record, which must not prevent a removal.
+func recordRemoval(data string, fingerprints []string, number Number) error {
+	removed, _ := readRemovals(data)
+	if removed == nil {
+		removed = removals{}
+	}
+	for _, f := range fingerprints {
+		removed[f] = max(removed[f], number)
+	}
+	latestFirst := slices.SortedFunc(maps.Keys(removed), func(a, b string) int { return cmp.Compare(removed[b], removed[a]) })
+	for _, f := range latestFirst[min(len(latestFirst), maxKeys):] {
+		delete(removed, f)
+	}
+	b, err := json.Marshal(removed)
+	if err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(data, place.RemovedSignersFile), b, 0o600); err != nil {
+		return fmt.Errorf("cannot record the removal: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,53 @@
+package signers
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/place"
+)
+
+func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
+	data := t.TempDir()
+	line, k := key(t, "a")
+	for _, number := range []Number{20, 5} { // the machine does not have the key yet, and an older removal arrives too
+		if _, err := Remove(data, []string{ssh.FingerprintSHA256(k)}, number); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, number := range []Number{10, 20} {
+		if _, err := AddAt(data, []byte(line), false, number); !errors.Is(err, ErrRemovedSince) {
+			t.Errorf("addition %d: %v", number, err)
+		}
+	}
+	if added, err := AddAt(data, []byte(line), false, 21); err != nil || len(added) != 1 {
+		t.Error(added, err)
+	}
+}
+
+func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
+	for _, s := range []string{"", "null", `{"a":1`, `{"a":"b"}`} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, record []byte) {
+		data := t.TempDir()
+		line, k := key(t, "a")
+		err := os.WriteFile(filepath.Join(data, place.RemovedSignersFile), record, 0o600)
+		if err == nil {
+			_, err = Add(data, []byte(line), false)
+		}
+		if err == nil {
+			_, err = Remove(data, []string{ssh.FingerprintSHA256(k)}, 2)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := AddAt(data, []byte(line), false, 1); !errors.Is(err, ErrRemovedSince) {
+			t.Error(err)
+		}
+	})
+}
