@@ -52,13 +52,14 @@ type enrollOptions struct {
 
 func enrollCommand(version string) *command.Command {
 	var opts enrollOptions
-	return &command.Command{Name: "enroll", Summary: "show a short code, wait until a person approves it, and install the agent",
+	return &command.Command{Name: "enroll", Summary: "show a code, wait until a person approves it, and install the agent",
 		Help: `Use this on a machine that fleet cannot reach over SSH. The file from fleet artifact
 bundle runs this command. You can also run it from an unpacked artifact.
 
 The command verifies the artifact, shows a code and a URL, and waits for up to ten
 minutes. A logged-in person approves the code at the URL or with fleet approve. The
-agent then gets its credential, is registered as a service and checks in.
+agent then gets its credential, is registered as a service and checks in. A person who
+gives fleet approve the long code becomes a signer, and can give orders at once.
 
 With --admission, the command shows no code and needs nobody. The file has the plane's URL,
 its root certificate and the gate token, so --plane and --ca-pin are not used.
@@ -90,6 +91,7 @@ type enrollDoc struct {
 	Schema    string     `json:"schema"`
 	Status    string     `json:"status"` // waiting | enrolled
 	Code      string     `json:"code,omitempty"`
+	LongCode  string     `json:"long_code,omitempty"` // for fleet approve; omitted if the plane is too old
 	URL       string     `json:"url,omitempty"`
 	ExpiresAt *wire.Time `json:"expires_at,omitempty"`
 	Machine   string     `json:"machine,omitempty"`

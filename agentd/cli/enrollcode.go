@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/join"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
@@ -32,28 +33,36 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 	}
 	defer client.Close()
 	host, _ := os.Hostname()
+	request.Address, _ = e.orderAddress() // a machine with a damaged journal of orders can still join with a short code
 	request.Show = e.show
 	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}
 	got, err := enroll.Await(ctx, client, request)
 	if err != nil {
 		return granted{}, err
 	}
-	return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, nil
+	return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner, signer: got.Signer}, nil
 }
 
 // show prints the approval code and the URL. The URL omits the approval code, so a photo of the QR image does
 // not reveal it.
-func (e *enrolling) show(a wire.EnrollAnswer) {
+func (e *enrolling) show(a wire.EnrollAnswer, code join.Code) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
 		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}
 	if e.JSONLines {
-		e.Print(enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt})
+		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt}
+		if code.IsLong() {
+			doc.LongCode = code.Reveal()
+		}
+		e.Print(doc)
 	}
 	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
 		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
 	}
 	e.Notef("open  %s", a.URL)
-	e.Notef("code  %s   (or: fleet approve %s)", a.Code, a.Code)
+	e.Notef("code  %s   (or: fleet approve %s)", a.Code, code.Reveal())
+	if code.IsLong() {
+		e.Notef("The long code also lets the approver give orders. Never enter it on a web page.")
+	}
 	e.Notef("The code is valid until %s. Waiting …", a.ExpiresAt.Local().Format(time.TimeOnly))
 }

@@ -7,12 +7,12 @@
 // This process creates two secrets: the credential, and a poll secret that lets only this process collect the
 // approval. The enrollment request contains only their digests. The short code merely identifies the request to
 // the approver. The code appears on the screen but never in a URL, and is useless without a login. The plane's
-// answer contains no secret.
+// answer contains no secret. A third secret is the rest of the long code, which only the screen shows (package join).
 //
 // # Interruptions
 //
-// The installation ID and the version directory are created first, each atomically, and a later run reuses
-// them. Nothing else is stored until the approval.
+// The installation ID, the key for orders and the version directory are created first, each atomically, and a later
+// run reuses them. Nothing else is stored until the approval.
 //
 // If the process ends between the approval and writing the credential, the secret is lost. Because that secret
 // was never used, the next approval may replace it (R6, R23). Once the credential is written, the next run
@@ -28,6 +28,7 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/join"
 	"fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -37,10 +38,10 @@ import (
 // Request describes the machine that asks to be admitted.
 type Request struct {
 	Installation secret.Text
-	Address      order.Address
+	Address      order.Address // if it is zero, Await shows only a short code
 	Report       wire.EnrollReport
 	// Show shows the code and the URL to a person.
-	Show func(wire.EnrollAnswer)
+	Show func(wire.EnrollAnswer, join.Code)
 	// Notice reports progress and temporary problems to the person.
 	Notice func(format string, args ...any)
 }
@@ -49,21 +50,46 @@ type Request struct {
 type Approved struct {
 	wire.EnrollPollAnswer
 	Secret secret.Text
+	Signer string // the approver's public key if the long code proves it, or ""
 }
 
 // Await asks for admission and waits until a person has decided or the request has
 // expired.
 func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, error) {
 	cred := secret.New("fm_")
-	got, err := planeclient.AwaitApproval(ctx, p, planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report,
-		Show: r.Show, Notice: r.Notice})
+	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, Notice: r.Notice}
+	code := join.NewCode()
+	if r.Address != (order.Address{}) {
+		sealed, err := code.SealAddress(r.Address)
+		if err != nil {
+			return Approved{}, fmt.Errorf("cannot seal the address for orders: %w", err)
+		}
+		request.SealedAddress = sealed
+	}
+	request.Show = func(a wire.EnrollAnswer) {
+		var shown join.Code
+		shown.Short, _ = wire.NormalCode(a.Code)
+		if a.KeepsAddress && request.SealedAddress != nil {
+			shown.Secret = code.Secret
+		}
+		r.Show(a, shown)
+	}
+	got, err := planeclient.AwaitApproval(ctx, p, request)
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return Approved{}, errGate
 	}
 	if err != nil {
 		return Approved{}, err
 	}
-	return Approved{got, cred}, nil
+	approved := Approved{EnrollPollAnswer: got, Secret: cred}
+	if len(got.SealedSigner) == 0 {
+		return approved, nil
+	}
+	approved.Signer, err = code.OpenSigner(got.SealedSigner)
+	if err != nil {
+		r.Notice("the key that the plane sent as the approver's does not become a signer: %s", err)
+	}
+	return approved, nil
 }
 
 var errGate = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the request: it requires the current gate token").

@@ -19,6 +19,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/join"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/secret"
@@ -65,7 +66,7 @@ func lost() (wire.EnrollPollAnswer, error) {
 
 func await(ctx context.Context, p *fakePlane) (Approved, string, error) {
 	var said strings.Builder
-	a, err := Await(ctx, p, Request{Installation: secret.New(""), Show: func(a wire.EnrollAnswer) { fmt.Fprintln(&said, a.Code) },
+	a, err := Await(ctx, p, Request{Installation: secret.New(""), Show: func(a wire.EnrollAnswer, _ join.Code) { fmt.Fprintln(&said, a.Code) },
 		Notice: func(f string, args ...any) { fmt.Fprintf(&said, f+"\n", args...) }})
 	return a, said.String(), err
 }

@@ -1,12 +1,13 @@
 // Package join lets a person and a machine without SSH exchange what orders need, through a plane that neither trusts.
 //
 // The person needs the machine's order address, and the machine needs the person's public key. Both sides share a
-// secret that the plane never sees. It travels in an admission file (Admission).
+// secret that the plane never sees. It travels in an admission file (Admission), or from the machine's screen in the
+// second part of a long code (Code).
 //
 // # Invariant
 //
-// A computer accepts an address only from a holder of the secret. The plane can withhold a sealed address, but cannot
-// read it, alter it, or move it to another machine.
+// A computer accepts an address, and a machine accepts a signer, only from a holder of the secret. The plane can
+// withhold a sealed value, but cannot read it, alter it, or move it to another machine.
 //
 // Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine.
 //
@@ -18,6 +19,8 @@
 //     a key that stays on the admitting computer. The file has neither the installation ID nor a key for orders.
 //   - Somebody who has both the file and the plane can seal another address. This works only until the computer has
 //     opened an address: it then keeps that address and forgets the secret.
+//   - A person can give a long code to the plane, for example on a forged approval page. The plane can then make its
+//     own key a signer while the machine waits. The machine's screen therefore warns against it.
 //
 // The package knows neither planes, SSH nor the file system.
 package join

@@ -27,6 +27,15 @@ const CodeLength = 8
 // characters of CodeAlphabet. It accepts lower case, dashes and white space
 // anywhere, O for 0, and I and L for 1. If ok is false, the text is not a code.
 func NormalCode(s string) (code string, ok bool) {
+	code, ok = CodeLetters(s)
+	if !ok || len(code) != CodeLength {
+		return "", false
+	}
+	return code, true
+}
+
+// CodeLetters is like NormalCode, but accepts any number of characters in a text of up to 64 bytes.
+func CodeLetters(s string) (letters string, ok bool) {
 	if len(s) > 64 {
 		return "", false
 	}
@@ -44,12 +53,12 @@ func NormalCode(s string) (code string, ok bool) {
 		case 'I', 'L':
 			c = '1'
 		}
-		if strings.IndexByte(CodeAlphabet, c) < 0 || len(b) == CodeLength {
+		if strings.IndexByte(CodeAlphabet, c) < 0 {
 			return "", false
 		}
 		b = append(b, c)
 	}
-	return string(b), len(b) == CodeLength
+	return string(b), true
 }
 
 // ShowCode formats a result of NormalCode for display, as in ABCD-1234.
@@ -67,6 +76,8 @@ type EnrollRequest struct {
 	CredentialDigest   string       `json:"credential_digest"`   // SHA-256 of the credential's secret
 	PollDigest         string       `json:"poll_digest"`         // SHA-256 of the poll secret
 	Report             EnrollReport `json:"report"`
+	// SealedAddress is the machine's order address, sealed with the secret part of a long code. Older planes ignore it.
+	SealedAddress []byte `json:"sealed_address,omitempty"`
 }
 
 // EnrollReport is what a machine says about itself before a person approves it. It
@@ -84,11 +95,12 @@ type EnrollReport struct {
 // EnrollAnswer answers an EnrollRequest. The code only identifies the request. It grants no
 // access.
 type EnrollAnswer struct {
-	Code      string  `json:"code"` // formatted by ShowCode
-	URL       string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
-	ExpiresAt Time    `json:"expires_at"`
-	ExpiresS  float64 `json:"expires_s"` // the time until ExpiresAt
-	PollS     float64 `json:"poll_s"`    // the time to wait between two polls
+	Code         string  `json:"code"` // formatted by ShowCode
+	URL          string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
+	ExpiresAt    Time    `json:"expires_at"`
+	ExpiresS     float64 `json:"expires_s"`               // the time until ExpiresAt
+	PollS        float64 `json:"poll_s"`                  // the time to wait between two polls
+	KeepsAddress bool    `json:"keeps_address,omitempty"` // the plane has stored EnrollRequest.SealedAddress
 }
 
 // Values of EnrollPollAnswer.Status. Denied, expired and unknown enrollments have no status: they all get an
@@ -101,22 +113,28 @@ const (
 // EnrollPollAnswer answers POST /v1/enroll/poll. The request uses the poll secret as its bearer token. The
 // answer contains no secret. The fields after PollS are set if the status is EnrollApproved.
 type EnrollPollAnswer struct {
-	Status     string  `json:"status"`
-	PollS      float64 `json:"poll_s,omitempty"` // the time to wait until the next poll
-	Machine    string  `json:"machine,omitempty"`
-	Generation int64   `json:"generation,omitempty"`
-	Name       string  `json:"name,omitempty"`
-	Owner      string  `json:"owner,omitempty"`
+	Status       string  `json:"status"`
+	PollS        float64 `json:"poll_s,omitempty"` // the time to wait until the next poll
+	Machine      string  `json:"machine,omitempty"`
+	Generation   int64   `json:"generation,omitempty"`
+	Name         string  `json:"name,omitempty"`
+	Owner        string  `json:"owner,omitempty"`
+	SealedSigner []byte  `json:"sealed_signer,omitempty"` // from the CodeRequest
 }
 
 // CodeRequest is the body of a request to show, approve or deny an enrollment, which is identified by its
-// short code. Name, Labels and Touch are used only by an approval.
+// short code. The other fields are used only by an approval.
 type CodeRequest struct {
 	Code   string            `json:"code"`
 	Name   string            `json:"name,omitempty"` // takes precedence over the name that the machine suggests
 	Labels map[string]string `json:"labels,omitempty"`
 	Touch  *Touch            `json:"touch,omitempty"` // signature over ApproveSubject, if the plane runs with --require-touch
+	// SealedSigner is the approver's public key, sealed with the secret part of a long code. Older planes refuse it.
+	SealedSigner []byte `json:"sealed_signer,omitempty"`
 }
+
+// MaxSealedSigner limits a sealed public key, in bytes. An RSA key of 16,384 bits fits.
+const MaxSealedSigner = 4 << 10
 
 // Schemas of enrollments.
 const (
@@ -126,12 +144,13 @@ const (
 
 // Enrollment describes a machine that waits for approval.
 type Enrollment struct {
-	Schema      string       `json:"schema"`
-	Code        string       `json:"code"`
-	Unproven    bool         `json:"unproven"` // always true, as a reminder that Report is unverified
-	Report      EnrollReport `json:"report"`
-	RequestedAt Time         `json:"requested_at"`
-	ExpiresAt   Time         `json:"expires_at"`
+	Schema        string       `json:"schema"`
+	Code          string       `json:"code"`
+	Unproven      bool         `json:"unproven"` // always true, as a reminder that Report is unverified
+	Report        EnrollReport `json:"report"`
+	RequestedAt   Time         `json:"requested_at"`
+	ExpiresAt     Time         `json:"expires_at"`
+	SealedAddress []byte       `json:"sealed_address,omitempty"` // from the EnrollRequest
 }
 
 // EnrollDenied is the value of Enrolled.Status after a denial.

@@ -27,8 +27,11 @@ func (a *API) enroll(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
+	if len(req.SealedAddress) > wire.MaxSealedAddress {
+		return bad("sealed_address is longer than %d bytes", wire.MaxSealedAddress)
+	}
 	now := a.Now()
-	r := enroll.Request{Report: enroll.Report(req.Report), At: now, ExpiresAt: now.Add(enroll.Life),
+	r := enroll.Request{Report: enroll.Report(req.Report), SealedAddress: req.SealedAddress, At: now, ExpiresAt: now.Add(enroll.Life),
 		From: a.failures.Network(c.r.RemoteAddr)}
 	var err error
 	if r.Installation, err = digest("installation_digest", req.InstallationDigest); err != nil {
@@ -54,7 +57,7 @@ func (a *API) enroll(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage,
+	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAddress: len(r.SealedAddress) > 0,
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollEvery.Seconds()})
 }
 
@@ -74,7 +77,8 @@ func (a *API) poll(c *call) error {
 	case p.Machine == "":
 		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
 	}
-	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner})
+	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,
+		SealedSigner: p.SealedSigner})
 }
 
 // errNoCode is the answer to any code that matches no waiting machine.
@@ -105,7 +109,7 @@ func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
 		return codeError(err)
 	}
 	return c.answer(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.ShowCode(normal), Unproven: true, Report: r.Report,
-		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}})
+		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAddress: r.SealedAddress})
 }
 
 // approve handles POST /v1/enrollments/approve.
@@ -119,17 +123,20 @@ func (a *API) approve(c *call, req wire.CodeRequest) error {
 	if err := checkLabels(req.Labels, nil); err != nil {
 		return err
 	}
+	if len(req.SealedSigner) > wire.MaxSealedSigner {
+		return bad("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
+	}
 	by, err := a.touched(c, req.Touch, wire.ApproveSubject(normal))
 	if err != nil {
 		return err
 	}
-	return a.decide(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels})
+	return a.decide(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels, SealedSigner: req.SealedSigner})
 }
 
 // deny handles POST /v1/enrollments/deny.
 func (a *API) deny(c *call, req wire.CodeRequest) error {
 	d, _, _ := enroll.Digest(req.Code)
-	if req.Name != "" || len(req.Labels) > 0 || req.Touch != nil {
+	if req.Name != "" || len(req.Labels) > 0 || req.Touch != nil || req.SealedSigner != nil {
 		return bad("a denial must contain only the code")
 	}
 	return a.decide(c, store.Decision{By: c.by(), Code: d})

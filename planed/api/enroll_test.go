@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -228,5 +229,19 @@ func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
 	}
 	if rec := w.do("POST", wire.PathEnrollPoll, "", ""); rec.Code != http.StatusUnauthorized {
 		t.Error(rec.Code)
+	}
+}
+
+func TestSealedValuesOfLongCodeHaveLimits(t *testing.T) {
+	w := newWorld(t, machine.Policy{Interval: time.Minute})
+	tooLong := func(limit int) string { return base64.StdEncoding.EncodeToString(make([]byte, limit+1)) }
+	code := w.enroll(secret.New(""), aReport).code
+	for field, rec := range map[string]*httptest.ResponseRecorder{
+		"sealed_address": w.do("POST", wire.PathEnroll, "", fmt.Sprintf(`{"sealed_address":%q}`, tooLong(wire.MaxSealedAddress))),
+		"sealed_signer":  w.do("POST", wire.PathEnrollmentApprove, w.creds["owner"], fmt.Sprintf(`{"code":%q,"sealed_signer":%q}`, code, tooLong(wire.MaxSealedSigner))),
+	} {
+		if rec.Code != http.StatusBadRequest || !strings.Contains(rec.Body.String(), field) {
+			t.Errorf("%s: got %d %s", field, rec.Code, rec.Body)
+		}
 	}
 }

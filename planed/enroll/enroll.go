@@ -92,12 +92,13 @@ func Digest(typed string) (d secret.Digest, normal string, ok bool) {
 
 // Request is a machine's pending request to join the fleet.
 type Request struct {
-	Installation secret.Digest
-	Credential   secret.Digest
-	Poll         secret.Digest
-	Report       wire.EnrollReport
-	At           time.Time
-	ExpiresAt    time.Time
+	Installation  secret.Digest
+	Credential    secret.Digest
+	Poll          secret.Digest
+	Report        wire.EnrollReport
+	SealedAddress []byte // opaque to the plane; nil if the machine shows no long code
+	At            time.Time
+	ExpiresAt     time.Time
 	// From identifies the network of the request. It is a keyed digest that only
 	// shows whether two requests come from the same network. It is kept in memory
 	// only (R18).

@@ -37,12 +37,13 @@ func (e *LivingError) Error() string {
 
 // Decision is what a person decided about a waiting machine.
 type Decision struct {
-	By      machine.By
-	At      time.Time
-	Code    secret.Digest
-	Approve bool // false denies the request
-	Name    string
-	Labels  map[string]string
+	By           machine.By
+	At           time.Time
+	Code         secret.Digest
+	Approve      bool // false denies the request
+	Name         string
+	Labels       map[string]string
+	SealedSigner []byte // opaque to the plane; the machine gets it with the approval
 }
 
 // Decided is the outcome of a Decision. Admitted is zero after a denial.
@@ -53,10 +54,11 @@ type Decided struct {
 
 // Polled is the answer to a waiting machine's poll. It is zero until a person decides.
 type Polled struct {
-	Machine    string // empty until a person decides
-	Generation int64
-	Name       string
-	Owner      string
+	Machine      string // empty until a person decides
+	Generation   int64
+	Name         string
+	Owner        string
+	SealedSigner []byte
 }
 
 // Enrollments is the part of a store that handles machines waiting for approval.

@@ -104,6 +104,9 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	if dec.Approve {
 		done.Title, done.Machine = "Admitted", did.Row.ID
 		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
+		if len(did.Request.SealedAddress) > 0 {
+			done.Message += " Before its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers of its bundle."
+		}
 		if p.nameIsTaken(r, did.Row) {
 			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
 		}

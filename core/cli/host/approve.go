@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/join"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -27,7 +28,11 @@ func approveCommand(b Build) *command.Command {
 		Summary: "admit the machine that shows CODE",
 		Help: `agentd enroll shows the code on the machine. fleet first shows what the machine reports
 about itself. Nothing proves that report, so compare it with the machine that you
-expect. The machine will belong to you. Without a terminal, --yes is required.`,
+expect. The machine will belong to you. Without a terminal, --yes is required.
+
+If the machine shows a long code, enter all of it. fleet sends the plane only the first
+eight characters. With the rest, it learns the machine's address for orders and makes
+your login key a signer, so that fleet run works at once.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.code},
@@ -53,7 +58,11 @@ func (opts *approveOptions) run(ctx context.Context, e *env, c *command.Call) er
 		return err
 	}
 	defer client.Close()
-	waits, err := client.LookAtCode(ctx, code)
+	waits, err := client.LookAtCode(ctx, code.Short)
+	if err != nil {
+		return err
+	}
+	shared, err := openExchange(p, code, waits)
 	if err != nil {
 		return err
 	}
@@ -61,19 +70,23 @@ func (opts *approveOptions) run(ctx context.Context, e *env, c *command.Call) er
 		showWaiting(c, waits)
 	}
 	if !opts.yes {
-		if err := askToAdmit(ctx, c, code, waits.Report); err != nil {
+		if err := askToAdmit(ctx, c, code.Short, waits.Report); err != nil {
 			return err
 		}
 	}
-	req := wire.CodeRequest{Code: code, Name: opts.identity.name, Labels: set}
+	req := wire.CodeRequest{Code: code.Short, Name: opts.identity.name, Labels: set, SealedSigner: shared.sealedSigner}
 	did, err := client.Approve(ctx, req)
 	if wantsTouch(err) {
-		if req.Touch, err = e.touch(ctx, p, client, wire.ApproveSubject(code)); err != nil {
+		if req.Touch, err = e.touch(ctx, p, client, wire.ApproveSubject(code.Short)); err != nil {
 			return err
 		}
 		did, err = client.Approve(ctx, req)
 	}
+	if rejectsField(err, "sealed_signer") {
+		return longCodeUnsupported(code)
+	}
 	if err == nil {
+		shared.keepAddress(c, p, did.Machine, req.Name)
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
@@ -99,10 +112,10 @@ func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.E
 
 // parseCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
 // plane does not count it as a wrong guess.
-func parseCode(typed string) (string, error) {
-	code, ok := wire.NormalCode(typed)
+func parseCode(typed string) (join.Code, error) {
+	code, ok := join.ParseCode(typed)
 	if !ok {
-		return "", fault.Usagef("%q is not a code: a code has %d letters and digits, such as ABCD-EFGH", typed, wire.CodeLength)
+		return code, fault.Usagef("CODE is not a code: a short code has %d letters and digits, such as ABCD-EFGH, and a long code has %d", wire.CodeLength, join.LongCodeLength)
 	}
 	return code, nil
 }

@@ -28,7 +28,7 @@ func runDeny(ctx context.Context, e *env, c *command.Call) error {
 		return err
 	}
 	defer client.Close()
-	did, err := client.Deny(ctx, code)
+	did, err := client.Deny(ctx, code.Short)
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
 		return err

@@ -18,18 +18,19 @@ import (
 )
 
 type enrollmentRecord struct {
-	Installation hexDigest         `json:"installation"`
-	Credential   hexDigest         `json:"credential"`
-	Poll         hexDigest         `json:"poll"`
-	Report       wire.EnrollReport `json:"report"`
-	At           time.Time         `json:"at"`
-	ExpiresAt    time.Time         `json:"expires_at"`
+	Installation  hexDigest         `json:"installation"`
+	Credential    hexDigest         `json:"credential"`
+	Poll          hexDigest         `json:"poll"`
+	Report        wire.EnrollReport `json:"report"`
+	SealedAddress []byte            `json:"sealed_address,omitempty"`
+	At            time.Time         `json:"at"`
+	ExpiresAt     time.Time         `json:"expires_at"`
 }
 
 // EncodeRequest returns the record of a request for approval. The record does not contain r.From.
 func EncodeRequest(r enroll.Request) []byte {
 	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
-		Poll: hexDigest(r.Poll), Report: r.Report, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
+		Poll: hexDigest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
 }
 
 // DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
@@ -40,15 +41,16 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
 	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
-		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
+		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }
 
 type enrolledRecord struct {
-	Machine    string    `json:"machine"`
-	Generation int64     `json:"generation"`
-	Name       string    `json:"name,omitempty"`
-	Owner      string    `json:"owner"`
-	ExpiresAt  time.Time `json:"expires_at"`
+	Machine      string    `json:"machine"`
+	Generation   int64     `json:"generation"`
+	Name         string    `json:"name,omitempty"`
+	Owner        string    `json:"owner"`
+	SealedSigner []byte    `json:"sealed_signer,omitempty"`
+	ExpiresAt    time.Time `json:"expires_at"`
 }
 
 type guessRecord struct {
@@ -129,6 +131,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 		}
 		o.Admitted = did
 		rec := enrolledRecord{Machine: did.Row.ID, Generation: did.Row.Credential.Generation, Name: did.Row.Name, Owner: did.Row.Owner, ExpiresAt: d.At.Add(enroll.Life).UTC()}
+		rec.SealedSigner = d.SealedSigner
 		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
 		t.Decided(r)
 		return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.approve", Subject: "machine:" + did.Row.ID, Detail: detail})
@@ -147,7 +150,7 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 		if !ok || !now.Before(r.ExpiresAt) {
 			return store.Polled{}, cmp.Or(err, store.ErrNotFound)
 		}
-		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner}, nil
+		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
 	}
 	// Read first, so that unauthenticated callers cannot keep the writer busy.
 	if out, err := view(ctx, s, approval); err != nil {

@@ -37,7 +37,7 @@ func (a applicant) ask(t testing.TB, s store.Store, at time.Time) error {
 
 func (a applicant) askFrom(t testing.TB, s store.Store, at time.Time, from enroll.Network) error {
 	return s.Enroll(t.Context(), a.digest(), enroll.Request{Installation: a.installation.Digest(), Credential: a.cred.Digest(), Poll: a.poll.Digest(),
-		Report: wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"}, At: at, ExpiresAt: at.Add(enroll.Life), From: from})
+		Report: wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"}, SealedAddress: []byte("address"), At: at, ExpiresAt: at.Add(enroll.Life), From: from})
 }
 
 func apply(t testing.TB, s store.Store, at time.Time) applicant {
@@ -55,7 +55,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
 	decide := func(a applicant, by machine.By, approve bool) (store.Decided, error) {
-		return s.Decide(ctx, store.Decision{By: by, At: Base, Code: a.digest(), Approve: approve})
+		return s.Decide(ctx, store.Decision{By: by, At: Base, Code: a.digest(), Approve: approve, SealedSigner: []byte("signer")})
 	}
 	poll := func(a applicant, at time.Time) (store.Polled, error) { return s.Poll(ctx, a.poll.Digest(), at) }
 
@@ -74,7 +74,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	f.Crash(t, s)
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
-	if err != nil || did.Outcome != identity.Made || did.Row.Owner != "mo" || did.Row.Credential.Current != a.cred.Digest() {
+	if err != nil || did.Outcome != identity.Made || did.Row.Owner != "mo" || string(did.Request.SealedAddress) != "address" || did.Row.Credential.Current != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
 	f.Crash(t, s)
@@ -83,7 +83,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		t.Fatal("poll with the credential instead of the poll secret, want ErrNotFound:", err)
 	}
 	p, err := poll(a, Base)
-	if err != nil || p.Machine != did.Row.ID || p.Generation != 1 || p.Owner != "mo" {
+	if err != nil || p.Machine != did.Row.ID || p.Generation != 1 || p.Owner != "mo" || string(p.SealedSigner) != "signer" {
 		t.Fatal(p, err)
 	}
 	used, denied, expired, replaced := a, apply(t, s, Base), apply(t, s, Base.Add(-enroll.Life)), apply(t, s, Base)

@@ -1,0 +1,52 @@
+package enroll
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"fleet.example/fleet/core/join"
+	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+)
+
+// sealingPlane approves at the first poll.
+type sealingPlane struct {
+	old          bool // the plane ignores the sealed address
+	sealedSigner []byte
+}
+
+func (p *sealingPlane) Enroll(_ context.Context, r wire.EnrollRequest) (wire.EnrollAnswer, error) {
+	return wire.EnrollAnswer{Code: "ABCD-EFGH", ExpiresS: 600, KeepsAddress: !p.old && len(r.SealedAddress) > 0}, nil
+}
+
+func (p *sealingPlane) PollEnroll(context.Context, secret.Text) (wire.EnrollPollAnswer, error) {
+	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: id, Generation: 1, SealedSigner: p.sealedSigner}, nil
+}
+
+func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
+	for name, c := range map[string]struct {
+		old   bool
+		seals func(shown join.Code) join.Code
+		want  string
+	}{
+		"the approver has the long code": {seals: func(shown join.Code) join.Code { return shown }, want: "key"},
+		"the plane guesses the secret":   {seals: func(join.Code) join.Code { return join.NewCode() }},
+		"the plane is too old":           {old: true, seals: func(shown join.Code) join.Code { return shown }},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &sealingPlane{old: c.old}
+			show := func(_ wire.EnrollAnswer, code join.Code) {
+				if code.IsLong() == c.old || code.Short != "ABCDEFGH" {
+					t.Errorf("%s: the machine shows %s", name, code.Reveal())
+				}
+				p.sealedSigner, _ = c.seals(code).SealSigner("key")
+			}
+			got, err := Await(t.Context(), p, Request{Installation: secret.New(""), Address: order.Address{Audience: "a", Recipient: "r"}, Show: show, Notice: t.Logf})
+			if err != nil || got.Signer != c.want {
+				t.Errorf("%s: got the signer %q, %v; want %q", name, got.Signer, err, c.want)
+			}
+		})
+	}
+}
