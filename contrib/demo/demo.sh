@@ -1,11 +1,12 @@
 #!/bin/bash
-# Shows the main job: a plane, a machine that accepts no inbound connections, an install
-# over SSH, a command, a stop, a power cut and a delete. It prints each command before it
-# runs it. All files are in one temporary directory, and the hosts are in a lab. Both are
-# removed at the end, also after an error.
+# Shows the main job: a plane, an install over SSH, a command, a stop, a power cut and a
+# delete, and a second machine without sshd that joins, runs a command and is updated. It
+# prints each command before it runs it. All files are in one temporary directory, and the
+# hosts are in a lab. Both are removed at the end, also after an error.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 bin=$PWD/bin
+arch=$(go env GOARCH)
 dir=$(mktemp -d /tmp/fleet-demo-XXXXXX)
 trap 'rm -rf "$dir"' EXIT
 go build -o "$dir/" ./contrib/test/lab/cmd/lab ./contrib/test/lab/cmd/loopback
@@ -13,7 +14,7 @@ own_home=$HOME
 export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data PATH=$bin:$PATH
 unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE
 mkdir -m 700 "$HOME" "$XDG_STATE_HOME"
-plane_pid='' lab_up='' loop_pid='' installed=''
+plane_pid='' depot_pid='' lab_up='' loop_pid='' installed=''
 
 say() { printf '\n# %s\n' "$*"; }
 run() { # prints a command so that it can be pasted into a shell, and runs it
@@ -38,6 +39,7 @@ cleanup() {
   if [ -n "$installed" ]; then "$bin/fleet" uninstall box --yes --accept-lost-work >/dev/null 2>&1 || echo "demo: an agent may be left in $installed" >&2; fi
   "$bin/fleet" mux stop >/dev/null 2>&1 || true
   end "$plane_pid"
+  end "$depot_pid"
   if [ -n "$lab_up" ]; then "$dir/lab" down "$lab_up" >/dev/null || true; fi
   exec 9>&- # ends the loopback server
   end "$loop_pid"
@@ -57,12 +59,13 @@ wait_for() { # WHAT COMMAND…
 }
 
 if why=$("$dir/lab" check 2>&1); then
-  say "A machine behind NAT, with its own systemd and sshd (two seconds)"
-  "$dir/lab" up --detach --account dana >"$dir/lab.json"
+  say "Two machines behind NAT, each with its own systemd (a few seconds)"
+  "$dir/lab" up -n 2 --detach --account dana >"$dir/lab.json"
   lab_up=$(sed -n 's/^  "id": \(.*\),/\1/p' "$dir/lab.json")
   listen=$(sed -n 's/^  "plane": "\(.*\)",/\1/p' "$dir/lab.json")
   key=$(sed -n 's/^  "key": "\(.*\)",/\1/p' "$dir/lab.json")
   addr=$(sed -n 's/^ *"addr": "\(.*\)",/\1/p' "$dir/lab.json" | head -n 1)
+  kiosk=$(sed -n 's/^ *"addr": "\(.*\)",/\1/p' "$dir/lab.json" | tail -n 1)
   host=dana@$addr
   hostkey=$(sed -n 's/^ *"\(ssh-ed25519 .*\)",*$/\1/p' "$dir/lab.json" | head -n 1)
 else
@@ -121,7 +124,39 @@ run fleet ls
 run fleet start box
 run fleet wait box --for present --timeout 30s
 
+without_ssh() {
+  say "The second machine has no sshd. Its output and files travel through a depot, encrypted"
+  "$dir/lab" exec --account root "$kiosk" -- systemctl disable --now --quiet ssh
+  printf '$ fleet depot serve --data %s --listen %s --url %s --signers %s &\n' "$dir/depot" "$listen:8444" "https://$listen:8444" "$key.pub"
+  fleet depot serve --data "$dir/depot" --listen "$listen:8444" --url "https://$listen:8444" --signers "$key.pub" >"$dir/depot.out" 2>"$dir/depot.log" &
+  depot_pid=$!
+  wait_for "the start of the depot" grep -q 'fleet depot use' "$dir/depot.out"
+  run fleet depot use "https://$listen:8444" --pin "$(sed -n 's/.* --pin //p' "$dir/depot.out")"
+
+  say "Admit it in advance. It joins with two files, as it would at its first boot"
+  run fleet artifact bundle --arch "$arch" --out "$dir/fleet-join.sh"
+  run fleet admit kiosk --label env=demo --out "$dir"
+  tar -C "$dir" -c fleet-join.sh kiosk.admission | "$dir/lab" exec "$kiosk" -- sh -c 'cd && tar -x'
+  printf 'kiosk$ sh fleet-join.sh --admission kiosk.admission\n'
+  "$dir/lab" exec "$kiosk" -- sh -c 'cd && sh fleet-join.sh --admission kiosk.admission' </dev/null
+  run fleet wait kiosk --for ready --timeout 30s
+
+  say "One command reaches both machines, one after the other"
+  run fleet run -l env=demo --canary 1 -- uname -sn
+
+  say "Update both: one over SSH, the other with an order. The new version is the same program under another number"
+  mkdir "$dir/programs"
+  tar -xzf "$bin/artifacts/fleet-agent-linux-$arch.tar.gz" -C "$dir/programs"
+  ssh-keygen -q -t ed25519 -N '' -f "$dir/release-key"
+  fleet artifact trust "$dir/release-key.pub" >/dev/null 2>&1
+  fleet artifact build "$dir/programs" --os linux --arch "$arch" --as 99.0.0 --sign-key "$dir/release-key" --out "$dir/release" >/dev/null
+  FLEET_ARTIFACT_DIR=$dir/release run fleet update --all --or-order --canary 1
+  run fleet ls -o name,version,fact.distribution,fact.kernel
+}
+
 if [ -n "$lab_up" ]; then
+  without_ssh
+
   say "Cut the power. The plane cannot know what happened, so the state is unknown, not stopped"
   pid=$(sed -n 's/^ *"pid": \(.*\),/\1/p' "$dir/lab.json" | head -n 1)
   printf '$ kill -9 %s   # process 1 of the machine\n' "$pid"

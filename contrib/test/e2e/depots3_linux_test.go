@@ -152,3 +152,13 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	})
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/s3")
 }
+
+func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39
+	t.Parallel()
+	weed := needSeaweedFS(t)
+	w := newWorld(t)
+	place := w.startS3(weed)
+	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
+	w.followsGuideWithoutSSH(w.dir + "/s3")
+}
