@@ -5,10 +5,10 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/depotd"
+	"fleet.example/fleet/core/depot/server"
 )
 
 // version is set by the build.
 var version = "dev"
 
-func main() { os.Exit(depotd.App(version).Main(os.Args, command.OS())) }
+func main() { os.Exit(server.App(version).Main(os.Args, command.OS())) }

@@ -86,7 +86,6 @@ var rules = []rule{
 	{from: []string{"contrib/vendorplugin"}, may: []string{"plugins/sdk", "plugins/proto", "contrib/vendorplugin"}, why: "the vendor template uses only what vendors can use"},
 	{from: []string{"agentd"}, may: []string{"agentd", "core", "plugins/sdk"}, why: "agentd and planed share only the wire types"},
 	{from: []string{"planed"}, may: []string{"planed", "core"}, why: "agentd and planed share only the wire types"},
-	{from: []string{"depotd"}, may: []string{"core"}, why: "the depot shares nothing with the plane or the agent"},
 	{from: []string{"core"}, may: []string{"core", "plugins/sdk", "plugins/firstparty", "transports/direct"}, why: "core is below agentd and planed, and starts plugins as programs"},
 	{from: []string{"plugins"}, may: []string{"plugins", "transports"}, why: "our plugins use only what vendors can use"},
 	{from: []string{"transports"}, may: []string{"transports", "plugins/sdk"}, why: "our plugins use only what vendors can use"},
@@ -213,6 +212,16 @@ func TestSmallBinariesStayLean(t *testing.T) {
 					t.Errorf("%s for %s links %s: %s", l.program, goos, d, l.why)
 				}
 			}
+		}
+	}
+}
+
+func TestTopLevelHasOnlyItsDirectories(t *testing.T) {
+	allowed := []string{"core", "plugins", "agentd", "planed", "transports", "cmd", "contrib"}
+	for _, p := range ours(t) {
+		top, _, _ := strings.Cut(strings.TrimPrefix(p.ImportPath, module), "/")
+		if !slices.Contains(allowed, top) {
+			t.Errorf("%s must be below one of %v", p.ImportPath, allowed)
 		}
 	}
 }

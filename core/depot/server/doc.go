@@ -1,4 +1,4 @@
-// Package depotd is the built-in depot: an HTTPS server that keeps sealed objects in a directory until they expire.
+// Package server is the built-in depot: an HTTPS server that keeps sealed objects in a directory until they expire.
 // Package depot describes the objects, the rooms and the tokens.
 //
 // # Invariants
@@ -11,4 +11,4 @@
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.
-package depotd
+package server

@@ -1,4 +1,4 @@
-package depotd
+package server
 
 import (
 	"context"
