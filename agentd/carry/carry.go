@@ -122,6 +122,7 @@ func (p *plan) bring(ctx context.Context, dir string) error {
 	if err := fits(dir, p.Files.SizeBytes); err != nil {
 		return err
 	}
+	defer depot.CollectEarly()()
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	client := depot.NewClient(p.URL, p.Pin, route)
 	defer client.Close()
@@ -129,6 +130,7 @@ func (p *plan) bring(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+	defer archive.Close()
 	if _, err := parcel.Unpack(archive, dir, true); err != nil {
 		return err
 	}

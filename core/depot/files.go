@@ -21,7 +21,7 @@ import (
 // The streams that carry files. The bodies of Files and of Fetched are consecutive pieces of a tar archive.
 const (
 	Files   = "files"   // from a person to the machines of a batch, in a slot of its own
-	Index   = "index"   // one object beside Files, with a line for each of its objects: the SHA-256, a space, the link
+	Index   = "index"   // one object beside Files, with a line for each of its objects: the HMAC, a space, the link
 	Fetched = "fetched" // from a machine, in the slot of its order
 )
 
@@ -44,6 +44,9 @@ var ErrWrongFiles = errors.New("the depot has returned something that was not up
 func filesSlot(f *wire.OrderFiles) Slot { return SlotOf(f.Secret, "", "", time.Time{}) }
 
 func sha256Hex(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
+
+// macHex returns the HMAC at the end of an object's bytes, in hexadecimal.
+func macHex(data []byte) string { return hex.EncodeToString(data[max(len(data)-sha256.Size, 0):]) }
 
 // persist repeats an attempt until it succeeds, the depot gives a final answer, or the patience has run out.
 func persist(ctx context.Context, patience time.Duration, attempt func() error) error {
@@ -77,8 +80,9 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	if err != nil {
 		return nil, err
 	}
-	s := fileSender{room: room, writer: NewWriter(&grant, route), readers: []string{key.Reader()}}
+	s := &fileSender{room: room, writer: NewWriter(&grant, route), readers: []string{key.Reader()}}
 	defer s.writer.Close()
+	defer s.await()
 
 	var index []byte
 	whole := sha256.New()
@@ -91,96 +95,99 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 		}
 		whole.Write(piece[:n])
 		files.SizeBytes += int64(n)
-		link, digest, err := s.send(ctx, Object{slot, Files, number}, piece[:n], last)
+		link, data, err := s.send(ctx, Object{slot, Files, number}, piece[:n], last)
 		if err != nil {
 			return nil, err
 		}
-		index = fmt.Appendf(index, "%s %s\n", digest, link)
+		index = fmt.Appendf(index, "%s %s\n", macHex(data), link)
 	}
 	files.SHA256 = hex.EncodeToString(whole.Sum(nil))
-	files.Index, files.IndexSHA256, err = s.send(ctx, Object{slot, Index, 0}, index, true)
-	return files, err
+	link, data, err := s.send(ctx, Object{slot, Index, 0}, index, true)
+	if err != nil {
+		return nil, err
+	}
+	files.Index = link
+	files.IndexSHA256 = sha256Hex(data)
+	return files, s.await()
 }
 
+// fileSender uploads one object while its caller reads and seals the next.
 type fileSender struct {
 	room    Reservation
 	writer  *Writer
 	readers []string
+	upload  chan error // the result of the upload that runs, or nil
 }
 
-func (s fileSender) send(ctx context.Context, o Object, body []byte, last bool) (link, digest string, err error) {
-	data, err := o.Seal(s.readers, body, last)
-	if err != nil {
-		return "", "", err
+// send starts the upload of an object once the previous one has succeeded. It returns the object's link and bytes.
+func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool) (link string, data []byte, err error) {
+	if data, err = o.Seal(s.readers, body, last); err != nil {
+		return "", nil, err
 	}
-	if err := persist(ctx, sendPatience, func() error { return s.writer.Put(ctx, o, data) }); err != nil {
-		return "", "", err
+	if link, err = s.room.Link(o); err != nil {
+		return "", nil, err
 	}
-	link, err = s.room.Link(o)
-	return link, sha256Hex(data), err
+	if err := s.await(); err != nil {
+		return "", nil, err
+	}
+	upload := make(chan error, 1)
+	go func() { // await waits for this goroutine
+		upload <- persist(ctx, sendPatience, func() error { return s.writer.Put(ctx, o, data) })
+	}()
+	s.upload = upload
+	return link, data, nil
+}
+
+// await returns the result of the upload that runs, if there is one.
+func (s *fileSender) await() error {
+	if s.upload == nil {
+		return nil
+	}
+	err := <-s.upload
+	s.upload = nil
+	return err
 }
 
 // ReceiveFiles returns the archive that SendFiles has uploaded. The reader returns only bytes that the order's signer
-// sent. It continues after a lost connection. follow() is Client.Follow.
-func ReceiveFiles(ctx context.Context, follow func(context.Context, string) ([]byte, error), files *wire.OrderFiles) (io.Reader, error) {
+// sent. It continues after a lost connection. follow() is Client.Follow. The caller must close the reader.
+func ReceiveFiles(ctx context.Context, follow func(context.Context, string) ([]byte, error), files *wire.OrderFiles) (io.ReadCloser, error) {
 	key, err := ParseKey(secret.Of(files.Key))
 	if err != nil {
 		return nil, err
 	}
-	receive := func(o Object, link, digest string) (body []byte, last bool, err error) {
-		var data []byte
+	download := func(ctx context.Context, link string) (data []byte, err error) {
 		err = persist(ctx, receivePatience, func() (err error) {
 			data, err = follow(ctx, link)
 			return err
 		})
-		if err != nil {
-			return nil, false, err
-		}
-		if sha256Hex(data) != digest {
-			return nil, false, ErrWrongFiles
-		}
-		return o.Open(key, data)
+		return data, err
 	}
 	slot := filesSlot(files)
-	index, _, err := receive(Object{slot, Index, 0}, files.Index, files.IndexSHA256)
+	data, err := download(ctx, files.Index)
+	if err != nil {
+		return nil, err
+	}
+	if sha256Hex(data) != files.IndexSHA256 {
+		return nil, ErrWrongFiles
+	}
+	index, _, err := Object{slot, Index, 0}.Open(key, data)
 	if err != nil {
 		return nil, err
 	}
 	next := Object{slot, Files, 0}
-	return Concatenate(func() ([]byte, bool, error) {
+	return Concatenate(ctx, func(ctx context.Context) ([]byte, bool, error) {
 		var line []byte
 		line, index, _ = bytes.Cut(index, []byte("\n"))
-		digest, link, _ := strings.Cut(string(line), " ")
-		body, last, err := receive(next, link, digest)
+		mac, link, _ := strings.Cut(string(line), " ")
+		data, err := download(ctx, link)
+		if err != nil {
+			return nil, false, err
+		}
+		if macHex(data) != mac {
+			return nil, false, ErrWrongFiles
+		}
+		o := next
 		next.Number++
-		return body, last, err
+		return o.Open(key, data) // checks that the HMAC belongs to the bytes
 	}), nil
-}
-
-// Concatenate returns a reader for the bodies of a stream. next() returns them in sequence.
-func Concatenate(next func() (body []byte, last bool, err error)) io.Reader {
-	return &concatenation{next: next}
-}
-
-type concatenation struct {
-	next func() ([]byte, bool, error)
-	body []byte
-	err  error // returned after the body
-}
-
-func (c *concatenation) Read(p []byte) (int, error) {
-	for len(c.body) == 0 {
-		if c.err != nil {
-			return 0, c.err
-		}
-		var last bool
-		c.body = nil // frees the previous body during the download
-		c.body, last, c.err = c.next()
-		if last && c.err == nil {
-			c.err = io.EOF
-		}
-	}
-	n := copy(p, c.body)
-	c.body = c.body[n:]
-	return n, nil
 }

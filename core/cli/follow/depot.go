@@ -108,12 +108,13 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 }
 
 // Fetched returns the archive of the files that an order fetches. The reader waits for the order and for its upload.
-func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.Reader, error) {
+// The caller must close it.
+func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser, error) {
 	stream, err := d.begin(ctx, machine, id, depot.Fetched)
 	if err != nil {
 		return nil, err
 	}
-	return depot.Concatenate(func() ([]byte, bool, error) { return stream.read(ctx) }), nil
+	return depot.Concatenate(ctx, stream.read), nil
 }
 
 // patience returns how long fleet waits for the next object once it is due.

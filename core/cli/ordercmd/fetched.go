@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -46,6 +47,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	defer depot.CollectEarly()()
 	source := follow.NewDepot(r.depot, finder.Client, finder.Plane)
 	ids := map[string]string{}
 	namesakes := map[string]int{}
@@ -85,6 +87,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if err != nil {
 		return "", err
 	}
+	defer archive.Close()
 	unfinished, err := os.MkdirTemp(filepath.Dir(dir), ".fleet-")
 	if err != nil {
 		return "", err

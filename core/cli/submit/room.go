@@ -119,6 +119,7 @@ func (e *Entry) expireBefore(linksEnd time.Time) error {
 
 // sendFiles uploads the files of a job, and records their digest. In a retry, they must have the recorded digest.
 func (s *Submitter) sendFiles(ctx context.Context, room depot.Reservation, work *operator.Work) (*wire.OrderFiles, error) {
+	defer depot.CollectEarly()()
 	archive, packed := io.Pipe()
 	var packing sync.WaitGroup
 	defer packing.Wait()

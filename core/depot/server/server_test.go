@@ -180,6 +180,13 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.Files, Number: 1}
 			return o.Seal([]string{key.Reader()}, []byte("evil"), true)
 		}, depot.ErrWrongFiles},
+		"altered under the genuine HMAC": {func(ctx context.Context, link string) ([]byte, error) {
+			data, err := f.Follow(ctx, link)
+			if err == nil {
+				data[0] ^= 1
+			}
+			return data, err
+		}, depot.ErrForged},
 	} {
 		t.Run(name, func(t *testing.T) {
 			follow := func(ctx context.Context, link string) ([]byte, error) {
@@ -190,6 +197,7 @@ func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
 			}
 			r, err := depot.ReceiveFiles(t.Context(), follow, files)
 			must(t, err)
+			defer r.Close()
 			got, err := io.ReadAll(r)
 			if !errors.Is(err, c.err) || !bytes.HasPrefix(archive, got) || err == nil && len(got) != len(archive) {
 				t.Errorf("want %v, got %d bytes and %v", c.err, len(got), err)

@@ -1,0 +1,78 @@
+package depot
+
+import (
+	"context"
+	"io"
+	"runtime/debug"
+)
+
+// Concatenate returns a reader for the bodies of a stream. next() returns them in sequence. It runs one body ahead of
+// the reader, so that the network works while the disk does. The caller must close the reader.
+func Concatenate(ctx context.Context, next func(context.Context) (body []byte, last bool, err error)) io.ReadCloser {
+	ctx, cancel := context.WithCancel(ctx)
+	c := &concatenation{ctx: ctx, cancel: cancel, pieces: make(chan piece)}
+	go c.readAhead(next) // Close waits for this goroutine
+	return c
+}
+
+type concatenation struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	pieces  chan piece // closed when readAhead has ended
+	current piece
+}
+
+type piece struct {
+	body []byte
+	err  error // returned after the body
+}
+
+func (c *concatenation) readAhead(next func(context.Context) ([]byte, bool, error)) {
+	defer close(c.pieces)
+	for {
+		body, last, err := next(c.ctx)
+		if last && err == nil {
+			err = io.EOF
+		}
+		select {
+		case c.pieces <- piece{body, err}:
+		case <-c.ctx.Done():
+			return
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (c *concatenation) Read(p []byte) (int, error) {
+	for len(c.current.body) == 0 {
+		if c.current.err != nil {
+			return 0, c.current.err
+		}
+		c.current = piece{} // frees the previous body during the wait
+		var open bool
+		c.current, open = <-c.pieces
+		if !open {
+			c.current.err = c.ctx.Err()
+		}
+	}
+	n := copy(p, c.current.body)
+	c.current.body = c.current.body[n:]
+	return n, nil
+}
+
+func (c *concatenation) Close() error {
+	c.cancel()
+	for range c.pieces {
+	}
+	return nil
+}
+
+// CollectEarly makes the garbage collector run more often until restore() is called. A transfer holds a few objects
+// and turns them into garbage quickly, so the default would double the memory of the process. The objects contain no
+// pointers, which makes a collection cheap.
+func CollectEarly() (restore func()) {
+	before := debug.SetGCPercent(25)
+	return func() { debug.SetGCPercent(before) }
+}
