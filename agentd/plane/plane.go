@@ -49,6 +49,7 @@ type Client struct {
 	roots  *x509.CertPool // nil means the system's roots
 	http   *http.Client
 	mutual bool // the client presents a certificate instead of a bearer token
+	short  shortForm
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
@@ -163,8 +164,8 @@ func (r *Refusal) Behind() bool { return r.Code == wire.CodeBehind }
 
 // Check sends one check.
 func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
-	var answer wire.CheckAnswer
-	if err := c.post(ctx, wire.PathCheck, cred, mark.String(), body, &answer); err != nil {
+	answer, err := c.sendCheck(ctx, cred, mark, body)
+	if err != nil {
 		return nil, err
 	}
 	if err := checkAnswer(&answer, cred.Machine); err != nil {
@@ -278,26 +279,15 @@ func (c *Client) post(ctx context.Context, path string, cred credential.Credenti
 }
 
 func (c *Client) do(ctx context.Context, method, path string, cred credential.Credential, mark string, body []byte, into any) error {
-	req, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
+	req, err := c.request(ctx, method, path, cred, body)
 	if err != nil {
 		return err
-	}
-	// Over a connection with a client certificate, the bearer token is sent only to
-	// request another certificate.
-	if !c.mutual || path == wire.PathCertificate {
-		req.Header.Set("Authorization", "Bearer "+cred.Machine+"."+cred.Secret.Reveal())
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")
 	if mark != "" {
 		req.Header.Set(wire.HeaderCheck, mark)
 	}
-	if c.gate != "" {
-		req.Header.Set(wire.HeaderGate, c.gate)
-	}
-	// Every request can be repeated safely. This map entry lets net/http retry the request if a reused connection
-	// turns out to be closed. Because the value is nil, no header is sent.
-	req.Header["X-Idempotency-Key"] = nil
 	client, limit := *c.http, wire.MaxAnswer
 	switch route, _, _ := strings.Cut(path, "?"); route {
 	case wire.PathOrderClaim:
@@ -306,28 +296,69 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 		client.Timeout = uploadTimeout
 		req.Header.Set("Content-Type", "application/gzip")
 	}
+	got, err := c.exchange(&client, req, limit)
+	if err != nil {
+		return err
+	}
+	return got.decode(into)
+}
+
+// request returns a request with the machine's credential and the gate token.
+func (c *Client) request(ctx context.Context, method, path string, cred credential.Credential, body []byte) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	// Over a connection with a client certificate, the bearer token is sent only to
+	// request another certificate.
+	if !c.mutual || path == wire.PathCertificate {
+		req.Header.Set("Authorization", "Bearer "+cred.Machine+"."+cred.Secret.Reveal())
+	}
+	if c.gate != "" {
+		req.Header.Set(wire.HeaderGate, c.gate)
+	}
+	// Every request can be repeated safely. This map entry lets net/http retry the request if a reused connection
+	// turns out to be closed. Because the value is nil, no header is sent.
+	req.Header["X-Idempotency-Key"] = nil
+	return req, nil
+}
+
+// response is a complete HTTP response.
+type response struct {
+	status int
+	header http.Header
+	body   []byte
+}
+
+// exchange sends a request and reads a response whose body has at most limit bytes.
+func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (response, error) {
 	resp, err := client.Do(req)
 	if err != nil {
 		c.Close() // a failed connection is not used again (R17)
-		return c.explain(err)
+		return response{}, c.explain(err)
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, int64(limit)+1))
 	if err != nil {
 		c.Close()
-		return c.explain(err)
+		return response{}, c.explain(err)
 	}
 	if len(b) > limit {
 		c.Close()
-		return &Refusal{Status: resp.StatusCode, Message: "the answer is too long"}
+		return response{}, &Refusal{Status: resp.StatusCode, Message: "the answer is too long"}
 	}
-	if resp.StatusCode == http.StatusOK {
-		if err := json.Unmarshal(b, into); err != nil {
-			return &Refusal{Status: resp.StatusCode, Message: "the answer is not from the plane: it is not the expected JSON"}
-		}
-		return nil
+	return response{resp.StatusCode, resp.Header, b}, nil
+}
+
+// decode reads the document of a successful response, and returns a Refusal for any other.
+func (r response) decode(into any) error {
+	if r.status != http.StatusOK {
+		return refusal(r.status, r.header, r.body)
 	}
-	return refusal(resp.StatusCode, resp.Header, b)
+	if err := json.Unmarshal(r.body, into); err != nil {
+		return &Refusal{Status: r.status, Message: "the answer is not from the plane: it is not the expected JSON"}
+	}
+	return nil
 }
 
 // refusal returns the Refusal for an answer with an error status. It accepts an error code only if the HTTP

@@ -30,6 +30,7 @@ type CheckHeader struct {
 	Seq      uint64    // the number of this check since agentd started, from 1
 	Mark     string    // the last CheckAnswer.Mark that the machine received, if any (R28)
 	Clock    time.Time // the machine's wall clock when it sent the check
+	Short    bool      // the machine knows the short form (see ShortCheck)
 }
 
 // String returns the header's value.
@@ -46,6 +47,9 @@ func (m CheckHeader) String() string {
 	}
 	b.WriteString("; clock=")
 	b.WriteString(m.Clock.UTC().Format(time.RFC3339Nano))
+	if m.Short {
+		b.WriteString("; short=1")
+	}
 	return b.String()
 }
 
@@ -81,6 +85,8 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 			m.Mark = v
 		case "clock":
 			m.Clock, err = time.Parse(time.RFC3339Nano, v)
+		case "short":
+			m.Short = v == "1"
 		}
 		if err != nil {
 			return m, errCheckHeader
@@ -207,4 +213,5 @@ type CheckAnswer struct {
 	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
 	Want          map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
 	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
+	Short         bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check said that the machine does
 }

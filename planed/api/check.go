@@ -54,24 +54,19 @@ func verified(s *tls.ConnectionState) *x509.Certificate {
 // check handles POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is
 // unchanged since the machine's last check, and builds the answer without an encoder.
 func (a *API) check(c *call) error {
-	marks := c.r.Header[wire.HeaderCheck]
-	if len(marks) != 1 {
-		return bad("the request must have exactly one %s header", wire.HeaderCheck)
-	}
-	mark, err := wire.ParseCheckHeader(marks[0])
+	check, err := readCheck(c)
 	if err != nil {
-		return bad("%s", err)
+		return err
 	}
 	id, by := a.caller(c.r)
 	now := a.Now()
-	given := newMark()
-	var wanted, spared machine.Held
-	wanted.URL, spared.URL = a.now(wire.MaterialURL).Counted()
-	wanted.Trust, spared.Trust = a.now(wire.MaterialTrust).Counted()
+	check.Presented, check.At = by, now
+	check.Given, check.OwnURL = newMark(), a.ownURL
+	check.Gate, check.Retiring = c.gate.Version, c.gate.Retiring
+	check.Wanted.URL, check.Spared.URL = a.now(wire.MaterialURL).Counted()
+	check.Wanted.Trust, check.Spared.Trust = a.now(wire.MaterialTrust).Counted()
 	did, err := a.Store.Check(c.ctx(), store.Check{
-		Machine: id, Gap: a.Policy.MinGap(),
-		Check: machine.Check{Presented: by, Mark: mark, Digest: machine.DigestBody(c.body), Given: given, At: now, Gate: c.gate.Version, Retiring: c.gate.Retiring,
-			Wanted: wanted, Spared: spared, OwnURL: a.ownURL},
+		Machine: id, Gap: a.Policy.MinGap(), Check: check,
 		Body: func() (*wire.CheckBody, error) {
 			var b wire.CheckBody
 			return &b, decodeLenient(c.body, &b)
@@ -84,6 +79,10 @@ func (a *API) check(c *call) error {
 		}
 		return err
 	}
+	if did.NeedFull {
+		c.w.WriteHeader(http.StatusResetContent)
+		return nil
+	}
 	a.metrics.checks[did.Standing].Inc()
 	switch did.Standing {
 	case identity.Current:
@@ -92,15 +91,19 @@ func (a *API) check(c *call) error {
 	default:
 		return standing(did.Standing, id)
 	}
-	a.metrics.skewed(mark.Clock, now)
+	a.metrics.skewed(check.Mark.Clock, now)
 
+	stamp := a.stampOf(now)
+	if check.Short && !a.hasNews(c, &did) {
+		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: stamp.pace})
+		return nil
+	}
 	b := append(c.made[:0], `{"machine":"`...)
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
 	b = strconv.AppendInt(b, did.Generation, 10)
-	stamp := a.stampOf(now)
 	b = append(b, stamp.common...)
-	b = append(b, given[:]...)
+	b = append(b, check.GivenMark()...)
 	b = append(b, `","plane_time":"`...)
 	b = stamp.appendTime(b, now)
 	b = append(b, '"')
@@ -111,6 +114,9 @@ func (a *API) check(c *call) error {
 	if did.Orders {
 		b = append(b, `,"orders_waiting":true`...)
 	}
+	if check.Mark.Short {
+		b = append(b, `,"short":true`...)
+	}
 	b = append(b, "}\n"...)
 	// Do not set Content-Length: net/http adds it to a short answer itself, which
 	// is faster.
@@ -119,6 +125,37 @@ func (a *API) check(c *call) error {
 	c.w.Write(b)
 	c.made = b
 	return nil
+}
+
+// readCheck reads what a check in either form says about itself.
+func readCheck(c *call) (machine.Check, error) {
+	marks := c.r.Header[wire.HeaderCheck]
+	if len(marks) == 0 {
+		if short, err := wire.ParseShortCheck(c.body); err == nil {
+			return machine.Check{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
+		}
+	}
+	if len(marks) != 1 {
+		return machine.Check{}, bad("the request must have exactly one %s header", wire.HeaderCheck)
+	}
+	mark, err := wire.ParseCheckHeader(marks[0])
+	if err != nil {
+		return machine.Check{}, bad("%s", err)
+	}
+	return machine.Check{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
+}
+
+// hasNews reports whether the answer to a check has anything that a wire.ShortAnswer cannot hold.
+func (a *API) hasNews(c *call, did *store.Checked) bool {
+	return did.Orders || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Held)) > 0
+}
+
+func answerShort(c *call, answer wire.ShortAnswer) {
+	c.made = answer.Append(c.made[:0])
+	h := c.w.Header()
+	h[wire.HeaderCheck] = []string{string(c.made)}
+	h["Date"] = nil // net/http then sends none
+	c.w.WriteHeader(http.StatusNoContent)
 }
 
 // appendWants adds the versions of material that the machine should fetch.

@@ -44,11 +44,12 @@ func (b readOnce) Close() error { return nil }
 // BenchmarkPlainCheck measures the handler without net/http and TLS.
 // contrib/bench/planebench measures complete requests.
 func BenchmarkPlainCheck(b *testing.B) {
-	b.Run("open", func(b *testing.B) { benchmarkCheck(b, nil, "", 0) })
-	b.Run("100000 waiting orders", func(b *testing.B) { benchmarkCheck(b, nil, "", 100_000) })
+	b.Run("open", func(b *testing.B) { benchmarkCheck(b, nil, "", 0, false) })
+	b.Run("short", func(b *testing.B) { benchmarkCheck(b, nil, "", 0, true) })
+	b.Run("100000 waiting orders", func(b *testing.B) { benchmarkCheck(b, nil, "", 100_000, false) })
 	b.Run("gated", func(b *testing.B) {
 		_, g, old, _ := twoTokens(b)
-		benchmarkCheck(b, g, old, 0)
+		benchmarkCheck(b, g, old, 0, false)
 	})
 }
 
@@ -101,7 +102,7 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 	wg.Wait()
 }
 
-func benchmarkCheck(b *testing.B, g *gate.Gate, token string, orders int) {
+func benchmarkCheck(b *testing.B, g *gate.Gate, token string, orders int, short bool) {
 	st, err := bolt.Open(filepath.Join(b.TempDir(), "db"), bolt.Options{Create: true})
 	if err != nil {
 		b.Fatal(err)
@@ -132,6 +133,22 @@ func benchmarkCheck(b *testing.B, g *gate.Gate, token string, orders int) {
 	rec := httptest.NewRecorder()
 	if send(rec); rec.Code != http.StatusOK {
 		b.Fatal(rec.Body)
+	}
+	if short {
+		delete(req.Header, wire.HeaderCheck)
+		check := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", Mark: "abcdefgh", Clock: time.Now()}, Body: wire.DigestShort(body)}
+		send = func(w http.ResponseWriter) {
+			seq++
+			check.Header.Seq = seq
+			line := check.Bytes()
+			req.Body, req.ContentLength = readOnce{bytes.NewReader(line)}, int64(len(line))
+			h.ServeHTTP(w, req)
+		}
+		rec = httptest.NewRecorder()
+		send(rec)
+		if rec.Code != http.StatusNoContent {
+			b.Fatal(rec.Code, rec.Body)
+		}
 	}
 	w := &discard{http.Header{}}
 	b.ReportAllocs()

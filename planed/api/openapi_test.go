@@ -80,15 +80,31 @@ func (o operation) describe(rt Route, types schemas) *openapi3.Operation {
 		if strings.HasPrefix(name, "Fleet-") {
 			p = openapi3.NewHeaderParameter(name)
 		}
-		out.AddParameter(p.WithDescription(parameters[name]).WithSchema(openapi3.NewStringSchema()).WithRequired(name == wire.HeaderCheck || name == "request"))
+		out.AddParameter(p.WithDescription(parameters[name]).WithSchema(openapi3.NewStringSchema()).WithRequired(name == "request"))
 	}
 	if o.request != nil {
 		out.RequestBody = &openapi3.RequestBodyRef{Value: &openapi3.RequestBody{
 			Required: true, Description: fmt.Sprintf("At most %d bytes.", rt.MaxBody), Content: types.content(o.request)}}
 	}
 	out.AddResponse(http.StatusOK, openapi3.NewResponse().WithDescription("Success.").WithContent(types.content(o.answer)))
+	if rt.Path == wire.PathCheck {
+		describeShortCheck(out)
+	}
 	out.Responses.Set("default", &openapi3.ResponseRef{Ref: "#/components/responses/Error"})
 	return out
+}
+
+func describeShortCheck(out *openapi3.Operation) {
+	out.Description = "A request without Fleet-Check is a short check. Its body is `RUN N MARK TIME DIGEST`: N and TIME (Unix milliseconds) in base 36, " +
+		"and the first 6 bytes of the SHA-256 of the full body in base64url. Send it only after an answer with `short`."
+	out.RequestBody.Value.Content["text/plain"] = openapi3.NewMediaType()
+	noNews := openapi3.NewResponse().WithDescription("The short check is accepted, and the plane has no news.")
+	noNews.Headers = openapi3.Headers{wire.HeaderCheck: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
+		Description: "`MACHINE GENERATION MARK TIME INTERVAL MIN_GAP [TEST_FLOOR]`: the last 4 characters of the machine's ID, " +
+			"GENERATION and TIME (Unix milliseconds) in base 36, and the last three in seconds.",
+		Schema: openapi3.NewStringSchema().NewRef()}}}}
+	out.AddResponse(http.StatusNoContent, noNews)
+	out.AddResponse(http.StatusResetContent, openapi3.NewResponse().WithDescription("The short check is ignored. Send the full check at once."))
 }
 
 func describeCaller(rt Route, out *openapi3.Operation) {

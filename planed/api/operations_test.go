@@ -94,7 +94,7 @@ var operations = map[string]operation{
 
 // parameters describes the headers and the query parameters.
 var parameters = map[string]string{
-	wire.HeaderCheck: "`instance=RUN; seq=N; mark=MARK; clock=TIME`: the ID of this run of agentd, the number of this check, the mark of the last answer if any, and the machine's time in RFC 3339.",
+	wire.HeaderCheck: "`instance=RUN; seq=N; mark=MARK; clock=TIME`: the ID of this run of agentd, the number of this check, the mark of the last answer if any, and the machine's time in RFC 3339. Add `; short=1` to ask whether the plane knows short checks. A full check needs this header.",
 	signature:        "A nonce and the person's SSH signature over this request. Send it if the answer is `signature_required` or `touch_required`.",
 	"request":        "The time of the log request, as the answer to the check gave it.",
 	"truncated":      "`true` if the machine shortened the log.",

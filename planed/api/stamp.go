@@ -3,6 +3,8 @@ package api
 import (
 	"net/http"
 	"time"
+
+	"fleet.example/fleet/core/wire"
 )
 
 // stamp caches the formatted timestamps for the current second. Formatting them every time would add 3% to the
@@ -14,12 +16,14 @@ type stamp struct {
 
 	interval time.Duration
 	common   []byte // cached result of commonAnswer for the check interval above
+	pace     string // the same for a short answer
 }
 
 func (a *API) stampOf(now time.Time) *stamp {
 	s, interval := a.stamp.Load(), a.Policy.Current()
 	if s == nil || s.unix != now.Unix() || s.interval != interval {
-		s = &stamp{now.Unix(), []string{now.UTC().Format(http.TimeFormat)}, now.UTC().Format("2006-01-02T15:04:05."), interval, commonAnswer(a.Policy, interval)}
+		s = &stamp{now.Unix(), []string{now.UTC().Format(http.TimeFormat)}, now.UTC().Format("2006-01-02T15:04:05."), interval, commonAnswer(a.Policy, interval),
+			wire.ShortPace(interval, a.Policy.MinGap(), a.Policy.TestFloor)}
 		a.stamp.Store(s)
 	}
 	return s

@@ -28,6 +28,8 @@ type Check struct {
 	Digest    [16]byte // digest of the exact bytes of the body
 	Given     [16]byte // the value that the plane's response asks the machine to echo (see Lines)
 	At        time.Time
+	// Short is true for a wire.ShortCheck. Only the start of Digest is then known, and only the start of Given is sent.
+	Short bool
 	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check arrived
 	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
 	Two, Late bool
@@ -43,6 +45,22 @@ type Check struct {
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
 	OwnURL func(url string) bool
+}
+
+// HasBody reports whether the check's body is the one with this digest.
+func (c *Check) HasBody(digest BodyDigest) bool {
+	if c.Short {
+		return wire.ShortDigest(c.Digest[:]) == wire.ShortDigest(digest[:])
+	}
+	return c.Digest == digest
+}
+
+// GivenMark returns the mark of the plane's response.
+func (c *Check) GivenMark() []byte {
+	if c.Short {
+		return c.Given[:wire.ShortMarkLen]
+	}
+	return c.Given[:]
 }
 
 // Heard is the result of Hear.

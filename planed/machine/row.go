@@ -148,6 +148,13 @@ func DigestBody(body []byte) BodyDigest {
 	return BodyDigest(sum[:16])
 }
 
+// DigestOfShort returns the start of the digest of the body that a short check names. The rest is zero.
+func DigestOfShort(short wire.ShortDigest) (d BodyDigest) {
+	copy(d[:], short[:])
+	d[0] ^= bodyFormat
+	return d
+}
+
 // MarshalText writes the digest as base64.
 func (d BodyDigest) MarshalText() ([]byte, error) {
 	return base64.StdEncoding.AppendEncode(nil, d[:]), nil

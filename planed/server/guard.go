@@ -59,6 +59,11 @@ type limits struct {
 
 const guardEvery = 5 * time.Second
 
+// keepAliveAfter is how long a connection is silent before the plane sends a TCP keep-alive. A machine with the
+// default interval is never silent for that long, so it pays for none (R45). With a longer interval, the
+// keep-alives stop a NAT from forgetting the connection, and they cost less than a new one.
+const keepAliveAfter = 55 * time.Second
+
 func newGuard(l limits) *guard {
 	return &guard{limits: l, conns: map[*guarded]struct{}{}}
 }
@@ -94,6 +99,9 @@ func (l guardListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		tcp.SetKeepAlivePeriod(keepAliveAfter) // if this fails, the connection only costs more bytes
 	}
 	d := &guarded{Conn: c, g: l.g}
 	d.enter(http.StateNew)

@@ -102,6 +102,7 @@ type Checked struct {
 	Toward     identity.Kind // the target credential kind, if a rotation is requested
 	Held       machine.Held  // the versions of signed material that the machine reported
 	Orders     bool          // an order is waiting, and the machine may be able to start it
+	NeedFull   bool          // the check is short and would change the row, so the store has ignored it
 }
 
 // Rotation is a request to stage the next credential of a machine.

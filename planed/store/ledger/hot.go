@@ -82,7 +82,7 @@ func (t *Trace) hear(held machine.Held, c *machine.Check) {
 	t.Used[2] = c.Wanted.Trust != 0 && held.Trust != c.Wanted.Trust && held.Trust >= c.Spared.Trust
 }
 
-// Check answers the checks that change no row: plain checks and refused ones. For any other check, "done" is
+// Check answers the checks that change no row: plain, short and refused ones. For any other check, "done" is
 // false, and the caller must pass c to Ledger.CheckRow.
 func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, err error) {
 	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
@@ -92,9 +92,16 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 	if !accepted(out.Standing) {
 		return out, trace, true, nil
 	}
-	c.Two = h.lines.Heard(c.Mark.Instance, c.Mark.Mark, c.Given[:]) && !h.two
+	lines := h.lines
+	c.Two = lines.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
 	plain := out.Standing == identity.Current && h.Credential.Proven && !c.Two &&
-		h.said && h.instance == padded(c.Mark.Instance) && h.body == c.Digest && h.gate == c.Gate
+		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
+	if c.Short && !plain {
+		// Leave h.lines as it is. Otherwise, the full check would look like a repetition and reveal no clone.
+		out.NeedFull = true
+		return out, trace, true, nil
+	}
+	h.lines = lines
 	if !plain {
 		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
 		trace.Heard = err != nil // a machine whose check is refused by the rate limit still counts as present

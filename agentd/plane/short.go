@@ -1,0 +1,99 @@
+package plane
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/wire"
+)
+
+// fullAfterFailure is how many checks are sent in full after a short one has failed. A replica or a proxy that
+// refuses the short form therefore costs one more request for this many checks.
+const fullAfterFailure = 10
+
+// errSendFull means that the plane needs the full check.
+var errSendFull = errors.New("the plane asks for the full check")
+
+// shortForm decides which checks are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
+// the plane compares the digest itself.
+type shortForm struct {
+	mu      sync.Mutex
+	offered bool             // the last check was accepted, by a plane that knows the short form
+	body    wire.ShortDigest // of that check
+	pause   int              // how many more checks are sent in full
+}
+
+// use reports whether to try the short form for a check with this body.
+func (s *shortForm) use(body wire.ShortDigest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pause > 0 {
+		s.pause--
+		return false
+	}
+	return s.offered && s.body == body
+}
+
+func (s *shortForm) failed() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pause = fullAfterFailure
+}
+
+// ended records the outcome of a check in either form.
+func (s *shortForm) ended(body wire.ShortDigest, offered bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.body, s.offered = body, offered
+}
+
+// sendCheck sends a check in the short form if it can. It sends the full check at once if the short one gets an
+// answer that neither accepts it, nor judges the credential, nor asks the machine to wait.
+func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
+	digest := wire.DigestShort(body)
+	defer func() { c.short.ended(digest, err == nil && answer.Short) }()
+	if c.short.use(digest) {
+		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, Body: digest})
+		if err == nil {
+			return answer, nil
+		}
+		if !errors.Is(err, errSendFull) {
+			c.short.failed()
+			var refused *Refusal
+			if !errors.As(err, &refused) || refused.Code != "" {
+				return answer, err
+			}
+		}
+	}
+	mark.Short = true
+	answer = wire.CheckAnswer{}
+	err = c.post(ctx, wire.PathCheck, cred, mark.String(), body, &answer)
+	return answer, err
+}
+
+func (c *Client) sendShort(ctx context.Context, cred credential.Credential, check wire.ShortCheck) (answer wire.CheckAnswer, err error) {
+	req, err := c.request(ctx, http.MethodPost, wire.PathCheck, cred, check.Bytes())
+	if err != nil {
+		return answer, err
+	}
+	req.Header.Set("User-Agent", "") // net/http then sends none
+	got, err := c.exchange(c.http, req, wire.MaxAnswer)
+	if err != nil {
+		return answer, err
+	}
+	switch got.status {
+	case http.StatusResetContent:
+		return answer, errSendFull
+	case http.StatusNoContent:
+		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheck), cred.Machine)
+		if err != nil {
+			return answer, &Refusal{Status: got.status, Message: err.Error()}
+		}
+		return answer, nil
+	}
+	err = got.decode(&answer)
+	return answer, err
+}

@@ -1,0 +1,172 @@
+package wire
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// ShortCheck is the short form of a check whose body has not changed (R45). It is the body of a POST /v1/check
+// without the header Fleet-Check: "INSTANCE SEQ MARK CLOCK DIGEST". SEQ and CLOCK are in base 36, and CLOCK counts
+// Unix milliseconds.
+//
+// Invariant: a short check has the effect of the full check that it stands for, or it has no effect on the
+// machine's record. If it has none, the machine sends the full check at once. This could break in four places:
+//
+//   - The plane holds another body than the machine assumes, for example after a restore. The check therefore
+//     names its body by a digest, and the plane answers 205 if it holds another one.
+//   - The check must change the record, for example because it reveals a clone. The plane answers 205 and
+//     remembers nothing, so that the full check reveals the same.
+//   - A plane or replica does not know the short form. It refuses a check without the header Fleet-Check before it
+//     looks at the record.
+//   - The machine misses news. A ShortAnswer depends on no earlier answer, and a plane with news sends a CheckAnswer.
+type ShortCheck struct {
+	Header CheckHeader
+	Body   ShortDigest
+}
+
+// ShortDigest is the start of the SHA-256 of a check's body. It only tells the bodies of one machine apart.
+type ShortDigest [6]byte
+
+// DigestShort returns the ShortDigest of a check's body.
+func DigestShort(body []byte) ShortDigest {
+	sum := sha256.Sum256(body)
+	return ShortDigest(sum[:])
+}
+
+// ShortMarkLen is the length of the mark in the answer to a ShortCheck.
+const ShortMarkLen = 8
+
+// maxShort limits a ShortCheck and a ShortAnswer, in bytes.
+const maxShort = 160
+
+// Bytes returns the body of the request.
+func (c ShortCheck) Bytes() []byte {
+	return []byte(strings.Join([]string{
+		c.Header.Instance,
+		strconv.FormatUint(c.Header.Seq, 36),
+		c.Header.Mark,
+		strconv.FormatInt(c.Header.Clock.UnixMilli(), 36),
+		base64.RawURLEncoding.EncodeToString(c.Body[:]),
+	}, " "))
+}
+
+var errShortCheck = errors.New("malformed short check")
+
+// ParseShortCheck parses the body of a request. It skips further fields, so that a newer agent can add one.
+func ParseShortCheck(body []byte) (ShortCheck, error) {
+	if len(body) > maxShort {
+		return ShortCheck{}, errShortCheck
+	}
+	f := shortFields{rest: string(body)}
+	var c ShortCheck
+	c.Header.Short = true
+	c.Header.Instance = f.word()
+	c.Header.Seq = uint64(f.count())
+	c.Header.Mark = f.next()
+	c.Header.Clock = f.time()
+	digest, err := base64.RawURLEncoding.AppendDecode(c.Body[:0], []byte(f.next()))
+	if f.failed || err != nil || len(digest) != len(c.Body) || c.Header.Mark != "" && !lowerAlnum(c.Header.Mark, 32) {
+		return ShortCheck{}, errShortCheck
+	}
+	copy(c.Body[:], digest)
+	return c, nil
+}
+
+// ShortAnswer answers a ShortCheck if the plane has no request, no material and no order for the machine. It is the
+// header Fleet-Check of a response with status 204: "MACHINE GENERATION MARK TIME INTERVAL MIN_GAP [TEST_FLOOR]".
+// MACHINE is the end of the machine's ID. GENERATION and TIME are in base 36, TIME counts Unix milliseconds, and the
+// last three fields are seconds.
+type ShortAnswer struct {
+	Machine    string
+	Generation int64
+	Mark       []byte
+	PlaneTime  time.Time
+	Pace       string // the result of ShortPace
+}
+
+// ShortPace returns the last fields of a ShortAnswer, which are the same for all machines.
+func ShortPace(interval, minGap, testFloor time.Duration) string {
+	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
+	pace := seconds(interval) + " " + seconds(minGap)
+	if testFloor > 0 {
+		pace += " " + seconds(testFloor)
+	}
+	return pace
+}
+
+// Append appends the value of the header to b.
+func (a ShortAnswer) Append(b []byte) []byte {
+	b = append(append(b, idEnd(a.Machine)...), ' ')
+	b = append(strconv.AppendInt(b, a.Generation, 36), ' ')
+	b = append(append(b, a.Mark...), ' ')
+	b = append(strconv.AppendInt(b, a.PlaneTime.UnixMilli(), 36), ' ')
+	return append(b, a.Pace...)
+}
+
+// idEnd returns enough of a machine's ID to notice an answer that a proxy has given to the wrong machine.
+func idEnd(machine string) string { return machine[max(0, len(machine)-4):] }
+
+var errShortAnswer = errors.New("the short answer is malformed or for another machine")
+
+// ParseShortAnswer returns the CheckAnswer that a ShortAnswer to this machine stands for.
+func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
+	f := shortFields{rest: header}
+	if len(header) > maxShort || f.next() != idEnd(machine) {
+		return CheckAnswer{}, errShortAnswer
+	}
+	a := CheckAnswer{Machine: machine, Short: true}
+	a.Generation = f.count()
+	a.Mark = f.word()
+	a.PlaneTime = f.time()
+	a.IntervalS = f.seconds()
+	a.MinGapS = f.seconds()
+	if f.rest != "" {
+		a.TestFloorS = f.seconds()
+	}
+	if f.failed {
+		return CheckAnswer{}, errShortAnswer
+	}
+	return a, nil
+}
+
+// shortFields reads fields that are separated by one space, and remembers whether any was malformed.
+type shortFields struct {
+	rest   string
+	failed bool
+}
+
+func (f *shortFields) next() (field string) {
+	field, f.rest, _ = strings.Cut(f.rest, " ")
+	return field
+}
+
+func (f *shortFields) word() string {
+	word := f.next()
+	f.failed = f.failed || !lowerAlnum(word, 32)
+	return word
+}
+
+// count reads a number that is at least 1.
+func (f *shortFields) count() int64 {
+	n, err := strconv.ParseInt(f.next(), 36, 64)
+	f.failed = f.failed || err != nil || n < 1
+	return n
+}
+
+// time reads a time in the years that RFC 3339 allows, as in the full form.
+func (f *shortFields) time() time.Time {
+	const first, last = -62167219200000, 253402300799999
+	millis, err := strconv.ParseInt(f.next(), 36, 64)
+	f.failed = f.failed || err != nil || millis < first || millis > last
+	return time.UnixMilli(millis).UTC()
+}
+
+func (f *shortFields) seconds() float64 {
+	s, err := strconv.ParseFloat(f.next(), 64)
+	f.failed = f.failed || err != nil
+	return s
+}

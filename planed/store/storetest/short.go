@@ -1,0 +1,37 @@
+package storetest
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+func shortChecks(t *testing.T, f Fixture) { // R45
+	s := f.Open(t)
+	b := newBox(t, s, Owner)
+	b.send(t, s, b.Secret, Base)
+	stored := row(t, s, b.ID).Told.Digest
+	send := func(start []byte, at time.Time) store.Checked {
+		b.Seq++
+		c := machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
+		copy(c.Digest[:], start)
+		out, err := s.Check(t.Context(), store.Check{Machine: b.ID, Check: c})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out
+	}
+	accepted := Base.Add(time.Second)
+	if send(stored[:len(wire.ShortDigest{})], accepted).NeedFull {
+		t.Error("the store asks for a body that it has")
+	}
+	if !send([]byte("other!"), Base.Add(2*time.Second)).NeedFull {
+		t.Error("the store accepts a short check for another body")
+	}
+	if r := row(t, s, b.ID); !r.LastCheck.Equal(accepted) || r.Told.Digest != stored {
+		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Told.Digest, stored)
+	}
+}
