@@ -60,6 +60,8 @@ type Config struct {
 	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
 	Keep func() bool
+	// NextCheckIn, if set, gets the context of a check and the interval of a machine that has its own.
+	NextCheckIn func(context.Context, time.Duration)
 	// Refused, if set, is called when the plane rejects a machine's check because it is overloaded.
 	Refused func()
 	// Member represents this process among the plane's replicas. It is nil if the store does not support
@@ -93,6 +95,9 @@ func New(c Config) *API {
 	}
 	if c.Refused == nil {
 		c.Refused = func() {}
+	}
+	if c.NextCheckIn == nil {
+		c.NextCheckIn = func(context.Context, time.Duration) {}
 	}
 	if c.Keep == nil {
 		c.Keep = func() bool { return true }

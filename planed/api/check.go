@@ -94,6 +94,10 @@ func (a *API) check(c *call) error {
 	a.metrics.skewed(check.Mark.Clock, now)
 
 	stamp := a.stampOf(now)
+	if did.Interval != 0 {
+		stamp = a.ownStamp(*stamp, did.Interval, by)
+		a.NextCheckIn(c.ctx(), stamp.interval)
+	}
 	if check.Short && !a.hasNews(c, &did) {
 		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: stamp.pace})
 		return nil

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
 )
 
 // stamp caches the formatted timestamps for the current second. Formatting them every time would add 3% to the
@@ -27,6 +28,18 @@ func (a *API) stampOf(now time.Time) *stamp {
 		a.stamp.Store(s)
 	}
 	return s
+}
+
+// ownStamp returns the stamp for a machine that has its own interval.
+func (a *API) ownStamp(s stamp, own machine.OwnInterval, by machine.Proof) *stamp {
+	interval := own.Duration()
+	if by.Key { // a machine renews its certificate only after a check
+		interval = min(interval, a.CertificateLife/4)
+	}
+	s.interval = max(s.interval, interval)
+	s.common = commonAnswer(a.Policy, s.interval)
+	s.pace = wire.ShortPace(s.interval, a.Policy.MinGap(), a.Policy.TestFloor)
+	return &s
 }
 
 // appendTime appends the given time with millisecond precision. It must fall within the cached second.

@@ -94,6 +94,9 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	if r.Gate != c.Gate {
 		r.Gate, h.Changed = c.Gate, true
 	}
+	if wanted := r.wantedInterval(); r.Told.Interval != wanted {
+		r.Told.Interval, h.Changed = wanted, true
+	}
 	if same {
 		return h
 	}

@@ -31,5 +31,9 @@ func CheckLabels(labels map[string]string) error {
 			return fmt.Errorf("label %s: %q looks like a network address, which the plane does not store", k, v)
 		}
 	}
+	if value, ok := labels[IntervalLabel]; ok {
+		_, err := parseOwnInterval(value)
+		return err
+	}
 	return nil
 }

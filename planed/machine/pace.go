@@ -43,8 +43,8 @@ func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time
 
 // pace returns the current Pace, or nil if the interval is fixed.
 func (p Policy) pace() *Pace {
-	if p.Live == nil {
-		return nil
+	if p.own != nil || p.Live == nil {
+		return p.own
 	}
 	return p.Live.Load()
 }

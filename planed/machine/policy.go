@@ -17,6 +17,7 @@ type Policy struct {
 	// Live holds the current interval, and is shared by all copies of the policy. If Live is nil, the interval
 	// is fixed.
 	Live *atomic.Pointer[Pace]
+	own  *Pace // replaces Live in the policy for one machine (see For)
 }
 
 // MinGap is the minimum time between two checks. The plane sends it to the

@@ -135,6 +135,7 @@ type Told struct {
 	Stale    bool              `json:"stale,omitempty"`    // agentd has restarted since ProbedAt
 	Capacity *wire.Capacity    `json:"capacity,omitempty"`
 	Facts    map[string]string `json:"facts,omitempty"`
+	Interval OwnInterval       `json:"interval_min,omitempty"` // from the plane's answer to the last check
 }
 
 // BodyDigest is the digest of a check's body. If it is the same as in the last
@@ -262,7 +263,7 @@ func (r *Row) adorn(a Admission) {
 		r.Name, r.NamedBy = a.Name, NamedByPerson
 	}
 	if len(a.Labels) > 0 {
-		r.Labels = maps.Clone(a.Labels)
+		r.setLabels(maps.Clone(a.Labels))
 	}
 	if a.Scope != "" {
 		r.Told.Scope = a.Scope
@@ -320,7 +321,7 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 	if len(detail) == 0 {
 		return nil, nil
 	}
-	r.Labels = labels
+	r.setLabels(labels)
 	return r.events(now, by.Actor, "machine.label", detail), nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 // View returns what the API shows about the machine.
 func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
+	p = p.For(r.Told.Interval)
 	m := wire.Machine{
 		Schema:    wire.SchemaMachine,
 		ID:        r.ID,

@@ -92,6 +92,14 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 			return err
 		}
 		begins := n.state.Reported[c.machine]&c.kind == 0
+		if doc != nil && c.kind == absent && !begins {
+			// As in settling, but with the interval of this machine, which can be longer than the plane's.
+			interval := time.Duration(doc.Machine.IntervalS * float64(time.Second))
+			if settled := s.noticed.Add(n.Policy.SilenceAt(interval) * 3 / 2); now.Before(settled) {
+				s.due = settled
+				continue
+			}
+		}
 		if doc != nil && describe(doc, c.kind, begins) && !n.attempt(ctx, doc, s) {
 			continue
 		}

@@ -31,6 +31,7 @@ type plane struct {
 	batch   wire.Batch     // the batch of those orders that have one
 	refuse  string         // sending fails for this machine
 	sent    []string
+	own     machine.OwnInterval // of every machine
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -105,7 +106,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	if _, ok := p.trouble[id]; !ok {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
-	return &machine.Row{ID: id, Told: machine.Told{Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
+	return &machine.Row{ID: id, Told: machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }
@@ -127,6 +128,17 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 
 func (p *plane) AuditHead(context.Context) (wire.AuditHead, error) {
 	return wire.AuditHead{Seq: uint64(len(p.orders))}, nil
+}
+
+func TestOneCheckOfMachineWithOwnIntervalIsNoReturn(t *testing.T) { // R9
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.own = 10 })
+		p.set("web", absent)
+		p.expect(10*time.Second, "web is absent")
+		p.set("web", 0)
+		p.expect(21 * time.Minute)
+		p.expect(10*time.Minute, "web has returned")
+	})
 }
 
 func TestFlappingMachineIsReportedOnce(t *testing.T) {

@@ -75,6 +75,7 @@ type guarded struct {
 	state atomic.Int32 // an http.ConnState
 	since atomic.Int64 // the guard's round counter at the last state change
 	sent  atomic.Int64 // handshake and header bytes received since the last answer
+	own   atomic.Int64 // the interval of a machine that has its own, as a time.Duration
 	kib   int          // "sent" converted to KiB; protected by g.mu
 
 	person atomic.Bool                // the client seems to be a person (see handshakes)
@@ -241,6 +242,25 @@ func (g *guard) changed(c net.Conn, st http.ConnState) {
 	}
 }
 
+// connectionKey is the context key of a request's connection.
+type connectionKey struct{}
+
+// withConnection is the http.Server.ConnContext callback.
+func withConnection(ctx context.Context, c net.Conn) context.Context {
+	if t, ok := c.(*tls.Conn); ok {
+		c = t.NetConn()
+	}
+	return context.WithValue(ctx, connectionKey{}, c)
+}
+
+// nextCheckIn keeps the connection of a request open for a machine with its own interval. With a new connection for
+// each check, a longer interval could cost the machine more bytes than the default.
+func nextCheckIn(ctx context.Context, interval time.Duration) {
+	if d, ok := ctx.Value(connectionKey{}).(*guarded); ok {
+		d.own.Store(int64(interval))
+	}
+}
+
 // run checks for timed-out connections at intervals of guardEvery, until ctx is done.
 func (g *guard) run(ctx context.Context) {
 	t := time.NewTicker(guardEvery)
@@ -262,7 +282,7 @@ func (g *guard) round() {
 	g.mu.Lock()
 	for d := range g.conns {
 		// Subtract one round, because the connection may have changed state at the very end of round d.since.
-		if time.Duration(n-d.since.Load()-1)*guardEvery >= g.limits.of(http.ConnState(d.state.Load())) {
+		if time.Duration(n-d.since.Load()-1)*guardEvery >= g.limits.of(http.ConnState(d.state.Load()), time.Duration(d.own.Load())) {
 			over = append(over, d)
 		}
 	}
@@ -272,13 +292,14 @@ func (g *guard) round() {
 	}
 }
 
-func (l limits) of(st http.ConnState) time.Duration {
+// of returns the limit for a state. own is the interval of the connection's machine, if it has its own.
+func (l limits) of(st http.ConnState, own time.Duration) time.Duration {
 	switch st {
 	case http.StateNew:
 		return l.first
 	case http.StateIdle:
 		if l.interval != nil {
-			return max(l.idle, 2*l.interval()+30*time.Second)
+			return max(l.idle, 2*max(l.interval(), own)+30*time.Second)
 		}
 		return l.idle
 	default:

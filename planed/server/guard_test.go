@@ -29,7 +29,7 @@ func (p pipes) Addr() net.Addr { return &net.UnixAddr{} }
 func guardedServer(t *testing.T, l limits, h http.Handler) (g *guard, dial func() net.Conn) {
 	g = newGuard(l)
 	accept := make(pipes)
-	srv := &http.Server{Handler: h, ConnState: g.changed}
+	srv := &http.Server{Handler: h, ConnState: g.changed, ConnContext: withConnection}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{}, 2)
 	go func() { srv.Serve(g.listen(accept)); done <- struct{}{} }()
@@ -94,6 +94,17 @@ func TestUnreadAnswerIsClosed(t *testing.T) {
 		}))
 		io.WriteString(dial(), "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		within(t, "an answer that is not taken", <-took, testLimits.active)
+	})
+}
+
+func TestConnectionOfMachineWithOwnIntervalStaysOpen(t *testing.T) { // R45
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits
+		l.interval = func() time.Duration { return 30 * time.Second }
+		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { nextCheckIn(r.Context(), 10*time.Minute) }))
+		c := dial()
+		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+		within(t, "the connection", endsAfter(t, c), 20*time.Minute+30*time.Second)
 	})
 }
 

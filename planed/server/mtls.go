@@ -150,7 +150,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 // newMachineServer returns the server for the routes that machines use.
 func (s *Server) newMachineServer(from *http.Server) *http.Server {
 	return &http.Server{Handler: s.api.MachineHandler(), MaxHeaderBytes: maxHeaders, ErrorLog: from.ErrorLog, ConnState: s.count,
-		Protocols: http1(), TLSConfig: s.mtlsConfig()}
+		ConnContext: withConnection, Protocols: http1(), TLSConfig: s.mtlsConfig()}
 }
 
 func (s *Server) present(*tls.ClientHelloInfo) (*tls.Certificate, error) {

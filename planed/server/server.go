@@ -209,8 +209,9 @@ func Start(o *Options) (_ *Server, err error) {
 		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
 			Key: formKey, Ready: ready,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
-		Refused: s.pacer.Refused,
-		Keep:    func() bool { return s.conns.Load() <= o.KeepConnections },
+		Refused:     s.pacer.Refused,
+		NextCheckIn: nextCheckIn,
+		Keep:        func() bool { return s.conns.Load() <= o.KeepConnections },
 	})
 	for _, e := range s.engines {
 		s.api.Rotate(e)
@@ -281,6 +282,7 @@ func (s *Server) listen(mtls net.Listener) error {
 		MaxHeaderBytes: maxHeaders,
 		ErrorLog:       errorLog,
 		ConnState:      s.count,
+		ConnContext:    withConnection,
 		Protocols:      http1(),
 		TLSConfig: &tls.Config{
 			MinVersion:         tls.VersionTLS13,

@@ -99,10 +99,11 @@ type Checked struct {
 	Standing   identity.Standing
 	Generation int64 // current generation
 	Asked      machine.Asked
-	Toward     identity.Kind // the target credential kind, if a rotation is requested
-	Held       machine.Held  // the versions of signed material that the machine reported
-	Orders     bool          // an order is waiting, and the machine may be able to start it
-	NeedFull   bool          // the check is short and would change the row, so the store has ignored it
+	Toward     identity.Kind       // the target credential kind, if a rotation is requested
+	Held       machine.Held        // the versions of signed material that the machine reported
+	Orders     bool                // an order is waiting, and the machine may be able to start it
+	Interval   machine.OwnInterval // the machine's own interval, if it has one
+	NeedFull   bool                // the check is short and would change the row, so the store has ignored it
 }
 
 // Rotation is a request to stage the next credential of a machine.

@@ -21,6 +21,7 @@ type entry struct {
 	slot              uint32
 	nameEnd, termsEnd int32 // positions in block.names and block.terms
 	traits            machine.Traits
+	interval          machine.OwnInterval
 	hasBlockers       bool
 	id                [28]byte
 }

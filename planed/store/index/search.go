@@ -127,7 +127,7 @@ func (s *search) block(b *block, i int) bool {
 		last[n] = s.LastCheck(b.entries[i].slot)
 	}
 	for n, i := range candidates {
-		if p := s.presence(last[n]); s.selected[b.entries[i].traits][p] && !s.visit(b, i, p) {
+		if p := s.presence(last[n], b.entries[i].interval); s.selected[b.entries[i].traits][p] && !s.visit(b, i, p) {
 			return false
 		}
 	}
@@ -158,12 +158,12 @@ func (s *search) prepare() {
 	}
 }
 
-func (s *search) presence(last int64) int {
+func (s *search) presence(last int64, own machine.OwnInterval) int {
 	switch {
 	case last == 0:
 		return never
-	case last > s.now:
-		presence, _ := s.Policy.Presence(time.UnixMicro(last), s.Now, s.Epoch)
+	case last > s.now || own != 0:
+		presence, _ := s.Policy.For(own).Presence(time.UnixMicro(last), s.Now, s.Epoch)
 		return slices.Index(presences[:], presence)
 	case last < s.since:
 		return absent

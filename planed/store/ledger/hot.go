@@ -32,6 +32,7 @@ type Hot struct {
 	logLines   int32
 	said       bool
 	two        bool // copy of Row.CloneSuspected
+	interval   machine.OwnInterval
 	Orders     Queued
 }
 
@@ -39,6 +40,7 @@ type Hot struct {
 func (h *Hot) Warm(r *machine.Row) {
 	h.Credential = r.Credential
 	h.body = r.Told.Digest
+	h.interval = r.Told.Interval
 	h.instance = padded(r.Told.Instance)
 	h.said = r.Told.Said != ""
 	if h.two && !r.CloneSuspected {
@@ -86,7 +88,7 @@ func (t *Trace) hear(held machine.Held, c *machine.Check) {
 // false, and the caller must pass c to Ledger.CheckRow.
 func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, err error) {
 	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
-		Orders: h.Orders.Announce && !h.two}
+		Orders: h.Orders.Announce && !h.two, Interval: h.interval}
 	trace = h.refused(out.Standing, c.At)
 	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == identity.Behind)
 	if !accepted(out.Standing) {

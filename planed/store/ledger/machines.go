@@ -32,7 +32,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		check.Late = t.Late(r.ID, c.Mark)
 		heard := r.Hear(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
-			Held: r.Held, Orders: screened.Orders}
+			Held: r.Held, Orders: screened.Orders, Interval: r.Told.Interval}
 		if !accepted(heard.Standing) {
 			return did, nil
 		}

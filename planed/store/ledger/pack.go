@@ -17,11 +17,16 @@ import (
 // damaged.
 const minSummary, minPulse = 346, 106
 
-func (h *Hot) summaryFields() [25]any {
+// SummaryInterval is the position of the byte with a machine's own interval. A summary ends before it if the machine
+// has none, so that every version of planed derives the same summary from such a row.
+const SummaryInterval = minSummary
+
+func (h *Hot) summaryFields() [26]any {
 	c, k := &h.Credential, &h.Credential.Keys
 	return [...]any{&c.Generation, &c.Current, &c.Next, &c.Superseded[0], &c.Superseded[1], &c.Proven, &c.Deleted,
 		&k.Mtls, (*uint8)(&k.Toward), &k.Key, &k.Next, &k.Past, &h.body, (*secret.Digest)(&h.instance),
-		&h.logs, &h.Rotate, &h.probe, &h.Staged, &h.Until, &h.gate, &h.url, &h.trust, &h.logLines, &h.said, &h.two}
+		&h.logs, &h.Rotate, &h.probe, &h.Staged, &h.Until, &h.gate, &h.url, &h.trust, &h.logLines, &h.said, &h.two,
+		(*uint8)(&h.interval)}
 }
 
 func (h *Hot) pulseFields() [15]any {
@@ -32,7 +37,11 @@ func (h *Hot) pulseFields() [15]any {
 // Summary encodes the fields that Warm sets.
 func (h *Hot) Summary() []byte {
 	fields := h.summaryFields()
-	return pack(make([]byte, 0, 352), fields[:])
+	summary := pack(make([]byte, 0, 352), fields[:])
+	if h.interval == 0 {
+		return summary[:SummaryInterval]
+	}
+	return summary
 }
 
 // Pulse encodes the fields that can change with every request. The result has a fixed length.

@@ -9,9 +9,9 @@ import (
 // FuzzPackedHotKeepsEveryField checks that a Hot survives packing and unpacking. It also fails if Hot gets a new
 // field that is not packed.
 func FuzzPackedHotKeepsEveryField(f *testing.F) {
-	var zero Hot
-	const twice = 1 // the size of Hot.two, which is in both the summary and the pulse
-	if got, want := len(zero.Summary())+len(zero.Pulse()), binary.Size(zero)-binary.Size(zero.Orders)+twice; got != want {
+	full := Hot{interval: 1} // a summary omits the interval 0
+	const twice = 1          // the size of Hot.two, which is in both the summary and the pulse
+	if got, want := len(full.Summary())+len(full.Pulse()), binary.Size(full)-binary.Size(full.Orders)+twice; got != want {
 		f.Fatalf("%d bytes are packed, want %d", got, want)
 	}
 	f.Add(bytes.Repeat([]byte{1, 2, 3}, 200), bytes.Repeat([]byte{4, 5, 6}, 50))

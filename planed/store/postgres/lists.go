@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/ledger"
 )
 
 // presences gives each presence a number. A machine's state is encoded as 3 × traits + presence.
@@ -41,17 +42,35 @@ func (q *search) starts(column, prefix string) string {
 // state returns an SQL expression that computes a machine's encoded state (see presences). The expression must
 // give the same presence as machine.Policy.Presence.
 func (q *search) state() string {
+	const presence = "CASE WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END"
+	common := q.cutoffs(q.Policy)
+	var byMinutes [len(common)][]int64
+	for own := machine.OwnInterval(1); own <= machine.MaxOwnInterval; own++ {
+		for i, cutoff := range q.cutoffs(q.Policy.For(own)) {
+			byMinutes[i] = append(byMinutes[i], cutoff)
+		}
+	}
+	own := func(i int) string {
+		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.add(byMinutes[i], "bigint[]"), ledger.SummaryInterval)
+	}
+	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN length(summary) > %d THEN %s ELSE %s END", ledger.SummaryInterval,
+		fmt.Sprintf(presence, own(0), own(1), own(2)),
+		fmt.Sprintf(presence, q.number(common[0]), q.number(common[1]), q.number(common[2])))
+}
+
+// cutoffs returns three times. Under the policy p, a machine is present if its last check is between the first two,
+// or not before the third.
+func (q *search) cutoffs(p machine.Policy) [3]int64 {
 	// first returns the earliest check time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
-			presence, _ := q.Policy.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
+			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
 			return presence == wire.Present
 		}))
 	}
 	// If the clock was set back, check times can lie far in the future. Compute a separate cutoff for those times.
-	future := max(0, q.Now.Add(q.Policy.Silence()).UnixMicro())
-	return fmt.Sprintf("3 * traits + CASE WHEN heard = 0 THEN 2 WHEN heard BETWEEN %s AND %s OR heard >= %s THEN 0 ELSE 1 END",
-		q.number(first(0, future)), q.number(future), q.number(first(future+1, 1<<60)))
+	future := max(0, q.Now.Add(p.Silence()).UnixMicro())
+	return [3]int64{first(0, future), future, first(future+1, 1<<60)}
 }
 
 // from returns the FROM and WHERE clauses. The server drops the join if the query uses no column from the "seen"

@@ -48,6 +48,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"AdmissionInAdvanceExpires", admissionExpires},
 		{"ParallelAdmissionsCreateOneMachine", admissionRace},
 		{"LateCheckChangesNothing", sequence},
+		{"PresenceFollowsOwnInterval", ownInterval},
 		{"ShortCheckCountsOnlyWithStoredBody", shortChecks},
 		{"OnlyOwnersChangeMachine", ownership},
 		{"FirstUseOfNextSecretPromotesIt", rotation},

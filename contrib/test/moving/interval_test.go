@@ -1,0 +1,31 @@
+package moving_test
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
+	t.Parallel()
+	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Latest.Need(t).Agentd()} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorldOf(t, "planed", agentd)
+			w.agent("kiosk", readFile(t, w.data+"/root.pem"))
+			w.must("fleet", "label", "kiosk", "fleet.interval=10m")
+			w.poll("a silence that is longer than the plane's limit", func() error {
+				if m := w.show("kiosk"); m.IntervalS != 600 || *m.LastCheckAgeS < 3 {
+					return errorf("the interval is %g s, and the last check is %g s old", m.IntervalS, *m.LastCheckAgeS)
+				}
+				return nil
+			})
+			w.must("fleet", "label", "kiosk", "fleet.interval-")
+			if list := w.must("fleet", "ls", "--presence", wire.Present); !strings.Contains(list, "kiosk") {
+				t.Errorf("the machine is not present:\n%s", list)
+			}
+		})
+	}
+}

@@ -1,0 +1,78 @@
+package machine
+
+import (
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// IntervalLabel is the key of the label that chooses a longer check interval for a machine (R9). The prefix keeps a
+// label "interval" that somebody uses for another purpose from slowing machines down.
+const IntervalLabel = "fleet.interval"
+
+// OwnInterval is a machine's own check interval in minutes, or 0 if it has none.
+//
+// Invariant: Told.Interval is the own interval in the plane's latest answer to the machine, and presence depends
+// on it, never on the label. Only a check copies the label there. A change of the label therefore makes no present
+// machine absent and no absent machine present. If the answer to that check is lost, the machine tries again within
+// seconds.
+//
+// A planed that does not know Told.Interval drops it when it writes the row. The machine can then look absent until
+// its next check, and has the plane's interval until the body of its check changes.
+type OwnInterval uint8
+
+// MaxOwnInterval is the highest OwnInterval.
+const MaxOwnInterval = OwnInterval(wire.MaxInterval / time.Minute)
+
+// Duration returns the interval, or 0 if the machine has none.
+func (o OwnInterval) Duration() time.Duration { return time.Duration(o) * time.Minute }
+
+// parseOwnInterval parses the value of IntervalLabel. It returns 0 with an error.
+func parseOwnInterval(value string) (OwnInterval, error) {
+	d, err := time.ParseDuration(value)
+	if err != nil || d < time.Minute || d > wire.MaxInterval || d%time.Minute != 0 {
+		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", IntervalLabel, value)
+	}
+	return OwnInterval(d / time.Minute), nil
+}
+
+// wantedInterval returns the interval that the labels choose. It ignores a bad value, which an older planed accepts.
+func (r *Row) wantedInterval() OwnInterval {
+	value, ok := r.Labels[IntervalLabel]
+	if !ok {
+		return 0
+	}
+	own, _ := parseOwnInterval(value)
+	return own
+}
+
+// setLabels replaces the labels. If they choose another interval, it forgets the digest of the last body. The next
+// check then reaches Hear, instead of being answered without the row.
+func (r *Row) setLabels(labels map[string]string) {
+	r.Labels = labels
+	if r.wantedInterval() != r.Told.Interval {
+		r.Told.Digest = BodyDigest{}
+	}
+}
+
+// For returns the policy for a machine with this own interval. An own interval that is shorter than the plane's has
+// no effect.
+func (p Policy) For(own OwnInterval) Policy {
+	if own == 0 {
+		return p
+	}
+	interval := own.Duration()
+	mine := Pace{Interval: max(interval, p.Current()), Longest: max(interval, p.Longest())}
+	if shared := p.pace(); shared != nil {
+		mine.Lapsed, mine.Spared = shared.Lapsed, shared.Spared
+	}
+	// The cutoffs were computed for the plane's limit. A machine with a longer one was present for longer.
+	silence := p.SilenceAt(interval)
+	if earliest := mine.Lapsed.At.Add(-silence); earliest.Before(mine.Lapsed.Check) {
+		mine.Lapsed.Check = earliest
+	}
+	mine.Spared.Check = mine.Spared.Check.Add(-max(0, silence-p.Silence()))
+	p.own = &mine
+	return p
+}

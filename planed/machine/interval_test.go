@@ -1,0 +1,46 @@
+package machine
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func FuzzParseOwnInterval(f *testing.F) { // R9
+	for _, seed := range []string{"10m", "1h", "120s", "90s", "61m", "256m", "-1m", "0", "10", ""} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, value string) {
+		own, err := parseOwnInterval(value)
+		if d, _ := time.ParseDuration(value); (err == nil) != (own > 0) || own > MaxOwnInterval || err == nil && own.Duration() != d {
+			t.Errorf("%q is parsed as %d minutes: %v", value, own, err)
+		}
+	})
+}
+
+func TestOwnLimitHoldsWhenPlaneChangesItsPace(t *testing.T) { // R9, R19
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	ago := func(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
+	for name, c := range map[string]struct {
+		pace            Pace
+		epoch           Epoch
+		present, absent int // minutes since the last check
+	}{
+		"steady":       {present: 20, absent: 21},
+		"limit raised": {pace: Pace{Longest: time.Hour, Lapsed: Cutoff{Check: ago(12), At: ago(10)}}, present: 30, absent: 31},
+		"overload":     {pace: Pace{Spared: Cutoff{Check: ago(62), At: ago(1)}}, present: 80, absent: 83},
+		"outage":       {epoch: Epoch{Opened: ago(15), Alive: ago(60)}, present: 80, absent: 81},
+	} {
+		c.pace.Interval = 30 * time.Second
+		c.pace.Longest = max(c.pace.Longest, c.pace.Interval)
+		p := Policy{Interval: 30 * time.Second, Live: new(atomic.Pointer[Pace])}
+		p.Live.Store(&c.pace)
+		for minutes, want := range map[int]string{c.present: wire.Present, c.absent: wire.Absent} {
+			if got, _ := p.For(10).Presence(ago(minutes), now, c.epoch); got != want {
+				t.Errorf("%s: after %d minutes the machine is %s, want %s", name, minutes, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package storetest
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+func ownInterval(t *testing.T, f Fixture) { // R9
+	s := f.Open(t)
+	b := newBox(t, s, Owner)
+	policy := machine.Policy{Interval: 30 * time.Second}
+	at := func(minutes int) time.Time { return Base.Add(time.Hour + time.Duration(minutes)*time.Minute) }
+	label := func(change store.LabelChange) { mustEdit(t, s, b.ID, store.Change{Label: &change}) }
+	check := func(minutes int, want machine.OwnInterval) {
+		t.Helper()
+		if got := b.send(t, s, b.Secret, at(minutes)).Interval; got != want {
+			t.Errorf("minute %d: the machine is told %d minutes, want %d", minutes, got, want)
+		}
+	}
+	expect := func(minutes int, want string) {
+		t.Helper()
+		sel := store.Selection{Presence: want, Policy: policy, Now: at(minutes)}
+		census, err := s.Census(t.Context(), sel, "")
+		shown := row(t, s, b.ID).View(policy, s.Epoch(), sel.Now).Presence
+		if listed := selected(t, s, sel); err != nil || shown != want || listed != "box" || census.All != 1 {
+			t.Errorf("minute %d: want %s; the machine is %s, the list is %q, and the count is %d: %v", minutes, want, shown, listed, census.All, err)
+		}
+	}
+
+	check(0, 0)
+	label(store.LabelChange{Set: map[string]string{machine.IntervalLabel: "10m"}})
+	expect(3, wire.Absent) // the machine does not know its new interval yet
+	check(4, 10)
+	check(14, 10)
+	expect(34, wire.Present)
+	expect(35, wire.Absent)
+
+	label(store.LabelChange{Set: map[string]string{machine.IntervalLabel: "2m"}})
+	expect(34, wire.Present)
+	check(40, 2)
+	expect(45, wire.Absent)
+
+	label(store.LabelChange{Remove: []string{machine.IntervalLabel}})
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	s = f.Open(t)
+	expect(44, wire.Present)
+	check(50, 0)
+	expect(53, wire.Absent)
+}
