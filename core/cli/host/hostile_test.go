@@ -46,7 +46,7 @@ var hostileAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zq
 // the port $PORT. "" means that this test does not run the command. "|" separates several lines.
 var hostileLines = map[string]string{
 	"login": "login $URL --key $PRIVATE", "logout": "logout", "whoami": "whoami", "web": "web",
-	"admit": "admit box --out $OUT",
+	"admit":   "admit box --out $OUT",
 	"approve": "approve abcd-efgh --yes", "deny": "deny abcd-efgh",
 	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@127.0.0.1 -p $PORT",
 	"overview": "overview", "ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
