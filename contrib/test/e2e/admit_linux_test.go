@@ -62,7 +62,7 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	dana.types("sh fleet-join.sh --admission spare.admission", 9, "cannot join as spare")
 
 	root.types("sh fleet-join.sh --admission box.admission", 9, "already used")
-	w.must("fleet", "delete", "spare")
+	w.fails(0, "spare had not joined", "delete", "spare")
 	root.types("sh fleet-join.sh --admission spare.admission", 9, "was deleted")
 	w.poll("the admission to expire", func() error {
 		if !w.show("late").Admission.Expired {

@@ -59,16 +59,40 @@ func runDelete(ctx context.Context, c *command.Call) error {
 		d.remove = client.Deleter().Delete
 		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 	}
+	var rows map[string]wire.Machine
+	if !c.WantsJSON() && !selection.DryRun {
+		rows = unlinkedRows(ctx, client, machines, links)
+	}
 	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
 
 	deleted := slices.DeleteFunc(machines, d.stillExists)
 	unlinkErr := unlinkDeleted(ctx, plane, deleted)
 	if !c.WantsJSON() {
 		for _, m := range deleted {
+			if rows[m.ID].Admission != nil {
+				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
+				continue
+			}
 			c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
 		}
 	}
 	return cmp.Or(unlinkErr, deleteErr)
+}
+
+// unlinkedRows returns the records of the machines without a link, which include the unused admissions. They only improve
+// a hint, so it ignores errors.
+func unlinkedRows(ctx context.Context, client *planeclient.Client, machines []fanout.Machine, links map[string]operator.Link) map[string]wire.Machine {
+	var ids []string
+	for _, m := range machines {
+		if _, linked := links[m.ID]; !linked {
+			ids = append(ids, m.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	rows, _ := client.Resolve(ctx, ids)
+	return rows
 }
 
 // deletion holds the state of a running fleet delete command.
