@@ -133,6 +133,7 @@ func (w *world) carriesFiles() {
 		w.t.Errorf("want one file and a skipped link, got %s", r)
 	}
 	w.wantFile("fetched/kiosk/result/copy", content)
+	w.fails(2, "--to needs a directory", "order", "output", "carry", "--to", "")
 	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
 
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")

@@ -76,6 +76,8 @@ func (r outputReader) explain(err error, one *fanout.One, order string) error {
 		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
 			WithHint("a machine repeats a failed upload for about a week\nto get the output that stays on it: %s", again)
+	case r.depot != nil && f.Code == "no_destination":
+		return f.WithHint("%s\nthe depot works only if this computer has the machine's address for orders: fleet help host audience", f.Hint)
 	case r.depot != nil:
 		return operator.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:

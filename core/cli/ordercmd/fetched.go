@@ -108,7 +108,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", err
 	}
 	if len(contents.Skipped) > 0 {
-		one.Notef("fleet: %s: links and special files were skipped: %s", one.Label(), strings.Join(contents.Skipped, ", "))
+		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
 	}
 	words = fmt.Sprintf("%s in %s", view.Count(contents.Files, "file", "files"), dir)
 	if failed != "" {
