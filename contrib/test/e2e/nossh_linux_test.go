@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/wire"
 )
 
 // repacked returns an artifact with the programs of this source tree under another version.
@@ -105,6 +106,9 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	w.runs("far", was)
 
 	w.with(next, func() {
+		if out := w.must("fleet", "update", "far", "--or-order", "--dry-run", "--jsonl"); !strings.Contains(out, `"to":"900.0.0"`) {
+			t.Errorf("the dry run does not name the version: %s", out)
+		}
 		w.fails(0, "2 ok, 0 failed", "update", "--all", "--or-order", "--canary", "1")
 		w.runs("near", "900.0.0")
 		w.runs("far", "900.0.0")
@@ -117,6 +121,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	atFar.types(`$agentd update --no-downgrade --signed-by '`+w.readFile("artifact-key.pub")+`' older.sh`, 9, "keeps version 900.0.0")
 	w.fails(0, "1 ok", "rollback", "far", "--or-order")
 	w.runs("far", was)
+	t.Run("asleep", func(t *testing.T) { w.as(t).repeatsUpkeepWhileAway(far, broken, was) })
 
 	started := func() string { return atFar.types("$agentd status --json | grep started_at", 0, "started_at") }
 	before := started()
@@ -128,6 +133,36 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	atFar.types("$agentd sessions", 0, "exited")
 
 	t.Run("signers", func(t *testing.T) { w.as(t).changesSignersInSequence(far) })
+}
+
+// repeatsUpkeepWhileAway takes back an update that waits, and gives a rollback twice. The machine runs the version of this
+// fleet, and its previous one is 900.0.0.
+func (w *world) repeatsUpkeepWhileAway(far *lab.Host, broken signedBuild, version string) {
+	whileAway := func(do func()) {
+		w.sh(far, "root", "systemctl stop user@$(id -u dana)")
+		w.must("fleet", "wait", "far", "--for", "stopped", "--timeout", "1m")
+		do()
+		if n := w.show("far").Orders.Waiting; n != 1 {
+			w.t.Errorf("%d orders wait, want 1", n)
+		}
+		w.sh(far, "root", "systemctl start user@$(id -u dana)")
+		w.poll("the end of the orders", func() error {
+			if n := w.show("far").Orders; n != (wire.MachineOrders{}) {
+				return fmt.Errorf("%+v", n)
+			}
+			return nil
+		})
+	}
+	whileAway(func() {
+		w.with(broken, func() { w.fails(8, "1 waiting", "update", "far", "--or-order") })
+		w.fails(8, "1 waiting", "update", "far", "--or-order")
+	})
+	w.runs("far", version)
+	whileAway(func() {
+		w.fails(8, "1 waiting", "rollback", "far", "--or-order")
+		w.fails(8, "1 waiting", "rollback", "far", "--or-order")
+	})
+	w.runs("far", "900.0.0")
 }
 
 func (w *world) readFile(name string) string {

@@ -63,16 +63,16 @@ type chore struct {
 	input   []byte // the standard input of the orders
 
 	// The other fields are optional.
-	load    func(agents map[string]wire.MachineAgent) error // runs before all other functions
-	preview func(m fanout.Machine) string                   // says what a dry run would do
-	confirm func(context.Context, []fanout.Machine) error   // runs before the first change
+	load    func(agents map[string]wire.MachineAgent) error   // runs before all other functions
+	preview func(fanout.Machine) (string, []wire.FieldChange) // says what a dry run would do
+	confirm func(context.Context, []fanout.Machine) error     // runs before the first change
 	after   func(ctx context.Context, o *orderer, ordered []follow.Member)
 }
 
 // choreOrder is the order for one machine.
 type choreOrder struct {
 	operator.Work
-	needless string // says why the machine needs no order
+	needless string // says why the machine needs no order, unless Work replaces one that waits
 }
 
 // choreLimit is the time limit of a chore's order.
@@ -111,7 +111,9 @@ type choreRun struct {
 	call    *command.Call
 	sel     *fanout.Selection
 	rows    map[string]wire.Machine // by ID
-	window  operator.Work           // holds only the expiry time
+	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
+	awaitsAlone map[string]bool
+	window      operator.Work // holds only the expiry time
 }
 
 // run does the chore on the machines that the command line selects.
@@ -143,6 +145,9 @@ func (o *orOrderOptions) run(ctx context.Context, e *env, ch chore) (err error) 
 			return err
 		}
 	}
+	if err := r.findWaiting(ctx); err != nil {
+		return err
+	}
 	if r.sel.DryRun {
 		return r.sel.Each(ctx, r.call, machines, r.wouldDo, nil)
 	}
@@ -162,19 +167,59 @@ func (r *choreRun) findMachine(ctx context.Context, c *command.Call, word string
 	return m, err
 }
 
+// findWaiting fills awaitsAlone, if a machine seems to need no order and has orders that wait.
+func (r *choreRun) findWaiting(ctx context.Context) error {
+	r.awaitsAlone = map[string]bool{}
+	for _, m := range r.rows {
+		if order, _ := r.asOrder(m.Agent); order.needless == "" || m.Orders.Waiting == 0 {
+			continue
+		}
+		return r.orderer.Client.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+			if _, selected := r.rows[o.Machine]; selected && o.Alone {
+				r.awaitsAlone[o.Machine] = true
+			}
+			return nil
+		})
+	}
+	return nil
+}
+
+// orderFor returns the order for a machine. A machine that has the wanted version still needs one if an earlier update
+// may be waiting, because that update would take it to another version.
+func (r *choreRun) orderFor(id string) (choreOrder, error) {
+	m := r.rows[id]
+	order, err := r.asOrder(m.Agent)
+	if err != nil && m.Presence == wire.Never {
+		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so fleet does not know its agent").
+			WithHint("fleet wait %s --for present", command.Quote(m.Name))
+	}
+	if order.Replaces != "" && r.awaitsAlone[id] {
+		order.needless = ""
+	}
+	return order, err
+}
+
 func (r *choreRun) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
 	words := "would " + r.spec.Does
+	var changes []wire.FieldChange
 	if r.preview != nil {
-		words = r.preview(o.Machine)
+		words, changes = r.preview(o.Machine)
 	}
-	if o.Link != nil {
-		return wordsOutcome(o, words+", over SSH or else as an order"), nil
-	}
-	order, err := r.asOrder(r.rows[o.ID].Agent)
-	if order.needless == "" {
+	order, err := r.orderFor(o.ID)
+	switch {
+	case err != nil && o.Link == nil:
+		return fanout.Outcome{}, err
+	case err != nil:
+		words += ", only if SSH works"
+	case order.needless != "":
+	case o.Link != nil:
+		words += ", over SSH or else as an order"
+	default:
 		words += ", as an order"
 	}
-	return wordsOutcome(o, words), err
+	outcome := wordsOutcome(o, words)
+	outcome.Changes = changes
+	return outcome, nil
 }
 
 func (r *choreRun) carryOut(ctx context.Context, machines []fanout.Machine) error {
@@ -219,7 +264,7 @@ func (r *choreRun) presentFirst(machines []fanout.Machine) []fanout.Machine {
 // jobs returns one job for each different order. "others" has the machines that get no order.
 func (r *choreRun) jobs(machines []fanout.Machine) (jobs []submit.Job, others []follow.Member) {
 	for _, m := range machines {
-		order, err := r.asOrder(r.rows[m.ID].Agent)
+		order, err := r.orderFor(m.ID)
 		if err != nil || order.needless != "" {
 			others = append(others, follow.Direct(r.call, m, fanout.Outcome{Words: order.needless}, err))
 			continue

@@ -47,6 +47,9 @@ func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.I
 	return in.Rollback(ctx, link)
 }
 
+// rollbackOrder replaces a rollback that still waits, because the second one would undo the first.
 func rollbackOrder(agent wire.MachineAgent) (choreOrder, error) {
-	return agentdOrder("rollback"), requireNewAgent(agent)
+	order := agentdOrder("rollback")
+	order.Replaces = "fleet-rollback"
+	return order, requireNewAgent(agent)
 }

@@ -92,7 +92,7 @@ func (opts *updateOptions) run(ctx context.Context, e *env, c *command.Call) err
 
 func (opts *updateOptions) updateOrOrder(ctx context.Context, e *env, c *command.Call) error {
 	plan := new(updatePlan)
-	ch := chore{spec: updateSpec, asOrder: plan.order, preview: plan.words}
+	ch := chore{spec: updateSpec, asOrder: plan.order, preview: plan.describe}
 	ch.load = func(agents map[string]wire.MachineAgent) error { return plan.load(e, agents) }
 	ch.confirm = func(ctx context.Context, machines []fanout.Machine) error {
 		return plan.confirmDowngrades(ctx, c, machines, opts.yes)

@@ -110,11 +110,19 @@ func (p *updatePlan) preview(_ context.Context, o *fanout.One) (fanout.Outcome, 
 	if o.Link == nil {
 		return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 	}
-	outcome := wordsOutcome(o, p.words(o.Machine))
-	if step, _ := p.step(p.agents[o.ID]); step.from != step.to {
-		outcome.Changes = []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
-	}
+	words, changes := p.describe(o.Machine)
+	outcome := wordsOutcome(o, words)
+	outcome.Changes = changes
 	return outcome, nil
+}
+
+// describe says what a dry run would do to a machine, in words and for JSON.
+func (p *updatePlan) describe(m fanout.Machine) (string, []wire.FieldChange) {
+	step, _ := p.step(p.agents[m.ID])
+	if step.from == step.to {
+		return p.words(m), nil
+	}
+	return p.words(m), []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
 }
 
 // order returns the order that updates a machine with this agent. The artifact travels through the depot.
@@ -126,8 +134,12 @@ func (p *updatePlan) order(agent wire.MachineAgent) (choreOrder, error) {
 	if err != nil {
 		return choreOrder{}, err
 	}
+	needless := ""
 	if step.from == step.to {
-		return choreOrder{needless: "already runs " + step.to}, nil
+		needless = "already runs " + step.to
+	}
+	if needless != "" && !isNewAgent(agent) {
+		return choreOrder{needless: needless}, nil
 	}
 	archive, err := filepath.Abs(p.targets[platformOf(agent)].Path)
 	if err != nil {
@@ -142,6 +154,7 @@ func (p *updatePlan) order(agent wire.MachineAgent) (choreOrder, error) {
 	order.Files = []wire.Exact{wire.Exact(manifest), wire.Exact(manifest + ".sig"), wire.Exact(archive)}
 	order.Alone = true
 	order.Replaces = "fleet-update"
+	order.needless = needless
 	return order, requireNewAgent(agent)
 }
 
