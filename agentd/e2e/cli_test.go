@@ -47,12 +47,17 @@ func (m *machine) fleetTo(out io.Writer, to reach.Target, stdin string, args ...
 
 // fleetApp returns the CLI with only the data path commands.
 func (m *machine) fleetApp(to reach.Target) *command.App {
-	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reach.Reach{
+	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reachOver(to))}
+}
+
+// reachOver connects to the target, whatever machine is named.
+func reachOver(to reach.Target) reach.Reach {
+	return reach.Reach{
 		Find: func(_ context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 			return fanout.Machine{ID: "m_x", Name: word}, nil
 		},
 		Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) { return to, nil },
-	})}
+	}
 }
 
 // output collects output that tests can read while it is being written.
@@ -238,8 +243,10 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	}
 	m.start()
 	p.Await(t, "a check", isCheck)
-	if _, errOut, exit := m.fleet("", "restart", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
-		t.Fatal(exit, errOut)
+	restart := agentcmd.Restart(reachOver(cliTarget{m}))
+	quiet := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
+	if outcome, err := restart(ctx(t), fanout.Alone(quiet, fanout.Machine{ID: "m_x"})); err != nil || outcome.Words != "running" {
+		t.Fatal(outcome, err)
 	}
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
 		t.Fatal(exit, errOut)

@@ -5,9 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -53,9 +55,13 @@ func (w *world) startS3(weed string) depot.Place {
 		w.t.Fatal(err)
 	}
 	ip := w.lab.PlaneAddr()
-	loopback := "127." + strings.SplitN(ip, ".", 2)[1] // each lab has its own, so the default ports are free
+	loopback := "127." + strings.SplitN(ip, ".", 2)[1]
+	// SeaweedFS names its sockets in /tmp after its ports, so servers in two labs must not have the same ones.
+	port := func(base int) string { return strconv.Itoa(base + int(netip.MustParseAddr(ip).As4()[2])) }
+	address := ip + ":" + port(9000)
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, weed, "-logtostderr", "server", "-dir", dir, "-ip", loopback, "-master.telemetry=false",
+		"-master.port", port(9300), "-volume.port", port(9600), "-filer.port", port(8700), "-s3.port", port(9000),
 		"-master.volumeSizeLimitMB", "64", "-master.raftHashicorp", "-master.electionTimeout", "1s",
 		"-s3", "-s3.ip.bind", ip, "-s3.port.iceberg", "0", "-s3.config", w.saveScript("accounts.json", s3Accounts),
 		"-s3.cert.file", identity, "-s3.key.file", identity, "-s3.localSocket", dir+"/s3.sock", "-filer.localSocket", dir+"/filer.sock")
@@ -75,7 +81,7 @@ func (w *world) startS3(weed string) depot.Place {
 	})
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 	defer transport.CloseIdleConnections()
-	admin, err := minio.New(ip+":8333", &minio.Options{Creds: credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""), Secure: true, Region: "us-east-1", Transport: transport, MaxRetries: 1})
+	admin, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""), Secure: true, Region: "us-east-1", Transport: transport, MaxRetries: 1})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -84,7 +90,7 @@ func (w *world) startS3(weed string) depot.Place {
 		_, err := admin.PutObject(ctx, "bucket", "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
 		return err
 	})
-	return depot.Place{URL: "https://" + ip + ":8333", Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
+	return depot.Place{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
 }
 
 // checkPolicy checks that the server enforces the limits of a grant.

@@ -168,8 +168,10 @@ func TestSerializationErrors(t *testing.T) {
 		FROM pg_tables WHERE tableowner = 'fleet' \gexec`)
 	tr := w.startTraffic()
 	w.sql(disconnect)
-	failIf("nextval(''writes'') % 11 = 0")
-	w.await("many errors", func() bool { tr.flows(); return w.sql("SELECT last_value > 300 FROM writes") == "t" })
+	// The distance between two errors must be several times the writes of the longest transaction, which submits an
+	// order. Otherwise each of its attempts can meet one.
+	failIf("nextval(''writes'') % 41 = 0")
+	w.await("many errors", func() bool { tr.flows(); return w.sql("SELECT last_value > 1100 FROM writes") == "t" })
 	failIf("true")
 	w.sheds()
 	failIf("false")
