@@ -204,7 +204,9 @@ func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
 		if said := b.plane.take(); len(said) != 5 {
 			t.Errorf("want a claim every two seconds, got %q", said)
 		}
+		b.plane.mu.Lock() // the runner wakes up by itself
 		b.plane.nextS = 900
+		b.plane.mu.Unlock()
 		time.Sleep(24 * time.Hour)
 		synctest.Wait()
 		if said := b.plane.take(); len(said) != 1 {
