@@ -20,7 +20,9 @@ TAGS     := urfave_cli_no_docs
 COMMA    := ,
 # $(call BUILD,MORE) builds with more tags than TAGS.
 BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
-ON_MACHINE := agentd agentd-shim fleet-plugins
+# Nearly all of agentd's file stays in its memory. Without inlining in fleet's
+# own code, and with less padding between functions, it is 350 KiB smaller.
+SMALL     = -gcflags 'fleet.example/fleet/...=-l' -ldflags '$(LDFLAGS) -funcalign=16'
 
 .PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench load fuzz packages install uninstall clean
 
@@ -47,9 +49,12 @@ planed-pkcs11: ## build a planed that opens keys in PKCS #11 tokens; needs a C c
 
 artifacts: build $(PLATFORMS:%=artifact-%) ## build and sign what is installed on machines
 
+FOR_MACHINE = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(call BUILD,$(COMMA)onmachine) -o $(CROSS)/$*/
+
 artifact-%: build
 	@mkdir -p $(CROSS)/$*
-	GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(call BUILD,$(COMMA)onmachine) -o $(CROSS)/$*/ $(ON_MACHINE:%=./cmd/%)
+	$(FOR_MACHINE) ./cmd/agentd-shim ./cmd/fleet-plugins
+	$(FOR_MACHINE) $(SMALL) ./cmd/agentd
 	$(BIN)/fleet-host artifact build $(CROSS)/$* --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) \
 		--as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
 

@@ -39,7 +39,9 @@ func TestMain(m *testing.M) {
 		os.Exit(runReverseServer(socket))
 	}
 	os.Exit(programs.Main(m, &bin, func(dir string) error {
-		return programs.Build(dir, []string{"-trimpath", "-ldflags", "-s -w -X main.version=1.2.3"}, "agentd", "agentd-shim")
+		// These flags decide how much memory agentd needs, so they are those of the Makefile.
+		flags := []string{"-trimpath", "-tags", "urfave_cli_no_docs", "-gcflags", "fleet.example/fleet/...=-l", "-ldflags", "-s -w -funcalign=16 -X main.version=1.2.3"}
+		return programs.Build(dir, flags, "agentd", "agentd-shim")
 	}))
 }
 
