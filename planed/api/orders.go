@@ -298,7 +298,11 @@ func (a *API) claimOrder(c *call) error {
 	}
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
-		out.ID, out.Claim, out.WorkspaceDigest, out.Sealed, out.LeaseS = o.ID, o.Claims, o.WorkspaceDigest, did.Sealed, order.Lease.Seconds()
+		out.ID = o.ID
+		out.Claim = o.Claims
+		out.WorkspaceDigest = o.WorkspaceDigest
+		out.Sealed = did.Sealed
+		out.LeaseS = order.Lease.Seconds()
 	}
 	return c.answer(out)
 }

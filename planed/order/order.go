@@ -181,7 +181,10 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	case wire.OrderRunning:
 		changed = o.State != wire.OrderRunning
 		if changed {
-			o.State, o.Code, o.StartedAt, o.EndedAt = wire.OrderRunning, "", now.UTC(), time.Time{}
+			o.State = wire.OrderRunning
+			o.Code = ""
+			o.StartedAt = now.UTC()
+			o.EndedAt = time.Time{}
 		}
 		// The code stays until the order ends, so that a machine cannot change the record without limit.
 		if r.Code == wire.OrderSurvivors && o.Code == "" {
