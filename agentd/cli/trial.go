@@ -104,6 +104,9 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 	for {
 		var st wire.AgentStatus
 		switch err := o.mint.call(trial, "GET", wire.PathStatus, nil, &st); {
+		case err != nil && o.agentExited():
+			o.log.Warn("the new version exited during its trial", "left", o.artifact[:12])
+			return nil // the next start runs the version that `current` names
 		case err != nil: // the agent does not answer yet
 		case st.Artifact == o.artifact && st.LastCheck != nil && st.LastCheck.OK:
 			o.log.Info("the new version has checked in", "artifact", o.artifact[:12])
@@ -139,11 +142,15 @@ func (o *overseer) rollBack(ctx context.Context) error {
 		case <-time.After(trialEvery):
 		}
 	}
-	// If this process has a new parent, the agent has exited and its process ID may have been reused.
-	if o.agent <= 1 || os.Getppid() != o.agent {
+	if o.agent <= 1 || o.agentExited() {
 		return nil // the service manager starts the old version next
 	}
 	return syscall.Kill(o.agent, syscall.SIGKILL)
+}
+
+// agentExited reports whether this process has a new parent. The agent's process ID may then have been reused.
+func (o *overseer) agentExited() bool {
+	return o.agent > 1 && os.Getppid() != o.agent
 }
 
 // settle points `current` at a version that has passed its trial. If place.HeldFile excludes this version from

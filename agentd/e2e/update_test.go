@@ -180,3 +180,18 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 		}
 	}
 }
+
+func TestOverseerEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
+	m, p, _ := installed(t)
+	m.start()
+	p.Await(t, "a check", isCheck)
+	id := m.addVersion("d", "#!/bin/sh\nexit 0\n")
+	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {
+		t.Fatal(err)
+	}
+	m.waitExit()
+	// Nothing starts agentd again, as after a stop.
+	m.waitFor("the end of the overseer", func() bool {
+		return strings.Contains(read(t, m.data+"/log/agentd.log"), "exited during its trial")
+	})
+}
