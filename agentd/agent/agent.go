@@ -51,7 +51,6 @@ import (
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shutdown"
-	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
@@ -120,10 +119,10 @@ type Agent struct {
 	unwritable  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr     atomic.Pointer[string]
 	proxy       atomic.Pointer[proxyState]
-	signers     atomic.Pointer[[]string] // the sorted fingerprints of this machine's signers; nil until they have been read
-	ordersErr   atomic.Pointer[string]   // why this machine cannot run orders; nil if it can
-	loopback    atomic.Pointer[string]   // address on which the loopback port is served
-	handingOver atomic.Bool              // the socket files must stay, because the next agentd process will use them
+	signers     atomic.Pointer[signerReport] // nil until the signers have been read
+	ordersErr   atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
+	loopback    atomic.Pointer[string]       // address on which the loopback port is served
+	handingOver atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
 	logRequests, probeRequests *answerer
 
@@ -437,10 +436,8 @@ func (a *Agent) findings() []wire.Blocker {
 	if e := a.sockErr.Load(); e != nil {
 		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
-	if keys, err := signers.List(a.Dirs.Data); err != nil {
+	if err := a.readSigners(); err != nil {
 		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install HOST --signers FILE")
-	} else {
-		a.setSigners(keys)
 	}
 	if err := a.proxy.Load().err; err != nil {
 		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set MACHINE --proxy URL")

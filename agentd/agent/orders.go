@@ -5,13 +5,12 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"time"
 
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/core/artifact"
 	address "fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
@@ -20,9 +19,6 @@ import (
 // clockMatters is the clock difference between machine and plane at which the machine stops starting orders.
 // The clock_skew blocker uses the same limit (R30).
 const clockMatters = time.Minute
-
-// maxSigners is the maximum number of signer fingerprints in a check.
-const maxSigners = 256
 
 // runOrders claims and runs orders until the context ends.
 func (a *Agent) runOrders(ctx context.Context) {
@@ -34,7 +30,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 		Now: time.Now, Log: a.Log,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
-			Signature: order.SignedBy(func() (artifact.Signers, error) { return signers.ForOrders(a.Dirs.Data) })}}
+			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.List(a.Dirs.Data) })}}
 	a.orders.Store(r)
 	r.Run(ctx)
 }
@@ -96,16 +92,23 @@ func (a *Agent) pauseOrders() {
 	}
 }
 
-// setSigners stores the signers' fingerprints, which agentd sends with every check. When a person is locked
-// out, the plane uses the fingerprints to list the machines that still accept that person's key.
-func (a *Agent) setSigners(keys []wire.Signer) {
-	all := make([]string, 0, len(keys))
-	for _, s := range keys {
-		all = append(all, s.Fingerprint)
+// signerReport is what a check says about the signers. The plane uses it to name the machines that still accept a key.
+type signerReport struct {
+	fingerprints []string
+	kinds        *wire.SignerKinds
+}
+
+// readSigners refreshes the report about the signers, and schedules a check if it has changed.
+func (a *Agent) readSigners() error {
+	keys, err := signers.List(a.Dirs.Data)
+	report := new(signerReport)
+	report.fingerprints, report.kinds = signers.Report(keys)
+	report.kinds.Incomplete = report.kinds.Incomplete || err != nil
+	old := a.signers.Swap(report)
+	if old != nil && !reflect.DeepEqual(old, report) {
+		a.checkSoon()
 	}
-	slices.Sort(all)
-	all = all[:min(len(all), maxSigners)]
-	a.signers.Store(&all)
+	return err
 }
 
 // orderRecipient returns the public key for encrypting orders to this machine, or "" if the order journal is

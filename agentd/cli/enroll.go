@@ -277,7 +277,7 @@ func (e *enrolling) orderAddress() (order.Address, error) {
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the
 // signers. If the approval fails, the stored signers are left unchanged.
-func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []byte) error {
+func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []wire.Signer) error {
 	creds := credential.Open(credential.Dir(e.dirs.Data))
 	machine, err := admitted(creds, e.planeURL, e.opts.replace)
 	if err != nil {
@@ -286,7 +286,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if machine != "" && machine != e.deleted {
 		e.doc.Machine = machine
 		e.Notef("this machine is already admitted as %s", machine)
-		return e.writeSigners(signers)
+		return e.writeSigners(ctx, signers)
 	}
 	installation, err := enroll.Installation(e.dirs.Data)
 	if err != nil {
@@ -305,7 +305,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if signers, err = e.withAdmitter(signers, got.signer); err != nil {
 		return err
 	}
-	if err := e.writeSigners(signers); err != nil {
+	if err := e.writeSigners(ctx, signers); err != nil {
 		return err
 	}
 	if _, err := creds.Install(got.credential, e.opts.replace || machine != ""); err != nil {

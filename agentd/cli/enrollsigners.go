@@ -1,20 +1,20 @@
 package cli
 
 import (
+	"context"
 	"fmt"
-	"path/filepath"
 
-	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
 )
 
-// readSigners returns the public keys from the --signers file in their storage format, or nil if no file is
+// readSigners returns the keys from the --signers file, or nil if no file is
 // given. A machine that is not admitted yet falls back to --initial-signers. An admitted machine ignores
 // --initial-signers, so that rerunning a bundle cannot undo later changes to the signers.
-func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
+func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 	flag := "signers"
 	file := e.opts.signers
 	if file == "" && !admitted {
@@ -28,52 +28,53 @@ func (e *enrolling) readSigners(admitted bool) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	keys, err := artifact.ParseSigners(b)
+	keys, warnings, err := signerfile.Read(b)
 	if err != nil {
 		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
 	}
 	if len(keys) == 0 {
 		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
-	return keys.Format(), nil
+	for _, warning := range warnings {
+		e.Notef("warning: %s: %s", file, warning)
+	}
+	return keys, nil
 }
 
 // writeSigners stores the keys whose signed statements this machine accepts. If `keys` is nil, the stored keys
 // are left unchanged.
-func (e *enrolling) writeSigners(keys []byte) error {
-	file := filepath.Join(e.dirs.Data, credential.SignersFile)
+func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error {
 	if keys == nil {
-		if have, err := artifact.LoadSigners(file); err == nil && len(have) > 0 {
-			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", have)
+		if have, err := signers.List(e.dirs.Data); err == nil && len(have) > 0 {
+			e.Notef("this machine keeps its signers (%s); to replace them, use --signers FILE", signerfile.Names(have))
 			return nil
 		}
 		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
 		return nil
 	}
-	// Also remove the keys that can sign only orders, because the signers that are being replaced added them.
-	err := durable.Remove(filepath.Join(e.dirs.Data, place.OrderSignersFile))
-	if err == nil {
-		err = durable.WriteFile(file, keys, 0o600)
+	// The narrowed keys go too, because the signers that are being replaced added them.
+	dropped, err := signers.Replace(e.dirs.Data, keys)
+	announceSigners(ctx, e.dirs)
+	if err == nil && len(dropped) > 0 {
+		e.Notef("removed the signers that are not in the new list: %s", signerfile.Names(dropped))
 	}
-	if err != nil {
-		return fmt.Errorf("cannot write the signers: %w", err)
-	}
-	return nil
+	return err
 }
 
 // withAdmitter adds the key of the person who admitted the machine to its first signers. "key" is "" if it is not
-// known. A list from --signers stays as it is.
-func (e *enrolling) withAdmitter(signers []byte, key string) ([]byte, error) {
+// known. A list from --signers stays as it is, and so do the rights of a key that the list has already.
+func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer, error) {
 	if key == "" || e.opts.signers != "" {
-		return signers, nil
+		return keys, nil
 	}
-	keys, err := artifact.ParseSigners([]byte(string(signers) + key + "\n"))
+	admitters, _, err := signerfile.Read([]byte(key))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the key of the person who admitted the machine: %w", err)
 	}
-	var distinct artifact.Signers
-	for _, k := range keys {
-		distinct = distinct.Add(k)
+	for _, admitter := range admitters {
+		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed {
+			keys = append(keys, admitter)
+		}
 	}
-	return distinct.Format(), nil
+	return keys, nil
 }

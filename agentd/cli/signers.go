@@ -13,14 +13,16 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
 const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
-	ordersOnly bool
-	number     int64
+	narrowing signerfile.Narrowing
+	number    int64
 }
 
 type signersRemoveOptions struct {
@@ -34,9 +36,10 @@ func signersCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "ls", Summary: "list the keys", Flags: command.JSONFlags(false), Run: inDirs(listSigners)},
 			{Name: "add", Summary: "add public keys from standard input, one per line",
-				Flags: command.Flags{command.Bool(&add.ordersOnly, "orders-only", "the keys can sign orders, but not the plane's URL and trust roots"), numberFlag(&add.number)},
+				Flags: add.narrowing.Flags().With(numberFlag(&add.number)),
 				Run:   inDirs(add.run)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
+			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
 		}}
 }
 
@@ -49,38 +52,68 @@ func listSigners(_ context.Context, c *command.Call, d place.Dirs) error {
 	return c.Show(wire.Signers{Schema: wire.SchemaSigners, Signers: append([]wire.Signer{}, list...)}, err, func() error {
 		for _, s := range list {
 			rights := ""
-			if s.OrdersOnly {
+			switch s.Kind() {
+			case wire.SignerOrdersOnly:
 				rights = "orders only"
+			case wire.SignerLimited:
+				rights = printable.Line(signerfile.Describe(s))
 			}
-			c.Stdout.Println(strings.TrimRight(fmt.Sprintf("%s  %-11s  %s", s.Fingerprint, rights, s.Comment), " "))
+			c.Stdout.Println(strings.TrimRight(fmt.Sprintf("%s  %-11s  %s", s.Fingerprint, rights, printable.Line(s.Comment)), " "))
 		}
 		return nil
 	})
 }
 
-func (opts *signersAddOptions) run(_ context.Context, c *command.Call, d place.Dirs) error {
-	keys, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
+func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+	text, err := io.ReadAll(io.LimitReader(c.Input(), maxKeyFile+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot read the public keys: %w", err)
-	case len(keys) > maxKeyFile:
+	case len(text) > maxKeyFile:
 		return fault.Usagef("standard input is too long (limit %d bytes)", maxKeyFile)
 	}
-	added, err := signers.AddAt(d.Data, keys, opts.ordersOnly, cmp.Or(signers.Number(opts.number), signers.Now))
+	keys, warnings, err := signerfile.Read(text)
+	if err != nil {
+		return err
+	}
+	if len(keys) == 0 {
+		return errors.New("standard input contains no public key")
+	}
+	for _, warning := range warnings {
+		c.Notef("warning: %s", warning)
+	}
+	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
+		return err
+	}
+	defer announceSigners(ctx, d)
+	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.Number(opts.number), signers.Now))
 	if errors.Is(err, signers.ErrRemovedSince) {
 		return fault.New(fault.Refused, "signer_removed", "%w", err)
 	}
 	if err != nil {
 		return err
 	}
-	c.Notef("keys added: %d", len(added))
+	c.Notef("keys added: %d", len(changed))
 	return nil
 }
 
-func (opts *signersRemoveOptions) run(_ context.Context, c *command.Call, d place.Dirs) error {
+func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
+	defer announceSigners(ctx, d)
 	missing, err := signers.Remove(d.Data, c.Args, signers.Number(cmp.Or(opts.number, time.Now().UnixMilli())))
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}
 	return err
+}
+
+// reportSigners is for fleet install, which writes the files itself.
+func reportSigners(ctx context.Context, _ *command.Call, d place.Dirs) error {
+	announceSigners(ctx, d)
+	return nil
+}
+
+// announceSigners makes the agent report its signers to the plane at once. An agent that does not run reports them
+// when it starts.
+func announceSigners(ctx context.Context, d place.Dirs) {
+	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
 }

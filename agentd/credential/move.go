@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -124,7 +125,11 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	signers, err := artifact.ParseSigners(keys)
+	listed, _, err := signerfile.Parse(keys)
+	if err != nil {
+		return p, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	signers, err := signerfile.PublicKeys(signerfile.OfKind(listed, wire.SignerFull))
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}
@@ -134,7 +139,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	if len(m.Value) > wire.MaxStatement || len(m.Signature) > wire.MaxStatement {
 		return p, errors.New("the statement is too long")
 	}
-	switch _, err := signers.VerifyIn(wire.NamespaceMaterial, []byte(m.Value), []byte(m.Signature)); {
+	switch _, err := artifact.Signers(signers).VerifyIn(wire.NamespaceMaterial, []byte(m.Value), []byte(m.Signature)); {
 	case errors.Is(err, artifact.ErrUntrusted), errors.Is(err, artifact.ErrSignature):
 		return p, err
 	case err != nil:

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -16,79 +17,90 @@ type Gate struct {
 	Signature Verifier
 }
 
-// Verifier returns a NotStarted error unless a signer of the machine has signed the message in this namespace.
-type Verifier func(namespace string, message, signature []byte) error
+// Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStarted error.
+type Verifier func(namespace string, message, signature []byte) (wire.Signer, error)
 
 // Opener decrypts orders.
 type Opener interface {
 	Open(sealed []byte) (text, signature []byte, err error)
 }
 
-// Admit decrypts and verifies an order. `id` is the order's ID according to the plane. All errors have type
-// *NotStarted.
-func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, error) {
-	text, err := g.signedText(sealed)
+// Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
+// order's ID according to the plane. All errors have type *NotStarted.
+func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, wire.Signer, error) {
+	text, by, err := g.signedText(sealed)
 	if err != nil {
-		return nil, err
+		return nil, by, err
 	}
 	o, err := wire.ParseOrder(text)
 	switch {
 	case err != nil, o.ID != id:
-		return nil, refused(wire.OrderUnreadable)
+		return nil, by, refused(wire.OrderUnreadable)
 	case o.Machine != g.Machine() || o.Audience != g.Address.Audience:
-		return nil, refused(wire.OrderNotForMachine)
+		return nil, by, refused(wire.OrderNotForMachine)
 	case o.Recipient != g.Address.Recipient:
-		return nil, refused(wire.OrderJournalLost)
+		return nil, by, refused(wire.OrderJournalLost)
 	}
-	return o, nil
+	if err := confine(o, by); err != nil {
+		return nil, by, err
+	}
+	return o, by, nil
 }
 
 // AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
-func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, error) {
-	text, err := g.signedText(sealed)
+func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
+	text, by, err := g.signedText(sealed)
 	if err != nil {
-		return nil, err
+		return nil, by, err
 	}
 	s, err := wire.ParseOrderStop(text)
 	switch {
 	case err != nil, s.Order != id:
-		return nil, refused(wire.OrderUnreadable)
+		return nil, by, refused(wire.OrderUnreadable)
 	case s.Machine != g.Machine() || s.Audience != g.Address.Audience:
-		return nil, refused(wire.OrderNotForMachine)
+		return nil, by, refused(wire.OrderNotForMachine)
 	}
-	return s, nil
+	return s, by, nil
 }
 
 // signedText decrypts a text, and returns it if a signer has signed it, alone or as a member of a batch.
-func (g *Gate) signedText(sealed []byte) ([]byte, error) {
+func (g *Gate) signedText(sealed []byte) (text []byte, by wire.Signer, err error) {
 	opened, signature, err := g.Key.Open(sealed)
 	if err != nil {
-		return nil, refused(wire.OrderUnreadable)
+		return nil, by, refused(wire.OrderUnreadable)
 	}
 	if !order.IsMember(opened) {
-		return opened, g.Signature(wire.NamespaceOrder, opened, signature)
+		by, err = g.Signature(wire.NamespaceOrder, opened, signature)
+		return opened, by, err
 	}
 	text, message, err := order.ParseMember(opened)
 	if err != nil {
-		return nil, refused(wire.OrderUnreadable)
+		return nil, by, refused(wire.OrderUnreadable)
 	}
-	return text, g.Signature(wire.NamespaceBatch, message, signature)
+	by, err = g.Signature(wire.NamespaceBatch, message, signature)
+	return text, by, err
 }
 
 // SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the
 // trusted keys, so removing a key takes effect at once.
-func SignedBy(signers func() (artifact.Signers, error)) Verifier {
-	return func(namespace string, message, signature []byte) error {
-		keys, err := signers()
+func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
+	return func(namespace string, message, signature []byte) (wire.Signer, error) {
+		all, err := signers()
 		if err != nil {
-			return waits(wire.OrderSignersUnreadable)
+			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
 		}
-		switch _, err := keys.VerifyIn(namespace, message, signature); {
+		keys, err := signerfile.PublicKeys(all)
+		if err != nil {
+			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
+		}
+		fingerprint, err := artifact.Signers(keys).VerifyIn(namespace, message, signature)
+		by, found := signerfile.Find(all, fingerprint)
+		switch {
 		case errors.Is(err, artifact.ErrUntrusted):
-			return refused(wire.OrderSignerUnknown)
-		case err != nil:
-			return refused(wire.OrderSignatureInvalid)
+			return wire.Signer{}, refused(wire.OrderSignerUnknown)
+		case err != nil, !found:
+			return wire.Signer{}, refused(wire.OrderSignatureInvalid)
 		}
-		return nil
+		return by, nil
 	}
 }

@@ -146,13 +146,13 @@ func askAfter(offer *wire.OrderOffer) time.Duration {
 // start. It returns false if the order is postponed. The caller then stops claiming orders, because the
 // next ones might be postponed for the same reason.
 func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
-	o, err := r.Gate.Admit(offer.ID, offer.Sealed)
+	o, by, err := r.Gate.Admit(offer.ID, offer.Sealed)
 	if err != nil {
 		r.warn("the plane sent an order that this machine does not accept", err)
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
 	n := Name{o.Machine, o.ID}
-	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: o.Alone, repair: o.Repair, claim: offer.Claim, fetched: r.Now()}
+	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: o.Alone, repair: o.Repair, claim: offer.Claim, fetched: r.Now(), by: by}
 	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
@@ -162,8 +162,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	}
-	// A blocker comes first, because the journal's verdict is wrong if the clock is.
-	if err := cmp.Or(r.blocked(o), err, b.roomFor(o, s.workspaceDigest)); err != nil {
+	// A blocker comes first, because the other verdicts are wrong if the clock is.
+	if err := cmp.Or(r.blocked(o), checkUntil(by, s.fetched), err, b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
@@ -232,10 +232,10 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.blocked(o)); err != nil {
+		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by, r.Now())); err != nil {
 			return err
 		}
-		err := r.Journal.Start(o, s.workspaceDigest, session, s.fetched)
+		err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)
 		written = err == nil
 		return err
 	})

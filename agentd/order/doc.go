@@ -10,6 +10,7 @@
 //     stop after the session has been told to end, or after the journal forbids the order, so a crash cannot lose an
 //     acknowledged stop.
 //  5. An order that was cut off never has the exit code 0.
+//  6. A key with a list of commands starts only these, and ends only the running orders that it has signed.
 //
 // # Why an order starts at most once
 //

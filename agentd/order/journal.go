@@ -73,9 +73,10 @@ type Entry struct {
 	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
 	Alone           bool   `json:"alone,omitempty"`
 	Replaces        string `json:"replaces,omitempty"`
-	// Released agents ignore the next two fields, and drop them when they write the journal.
+	// Released agents ignore the next three fields, and drop them when they write the journal.
 	Code      string    `json:"code,omitempty"` // why the order was cut off or refused
 	Repair    bool      `json:"repair,omitempty"`
+	Signer    string    `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
 	SignedAt  wire.Time `json:"signed_at"`
 	ExpiresAt wire.Time `json:"expires_at"`
 }
@@ -237,7 +238,7 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session.
-func (j *Journal) Start(o *wire.Order, workspaceDigest, session string, now time.Time) error {
+func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session string, now time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.check(o, now); err != nil {
@@ -245,7 +246,7 @@ func (j *Journal) Start(o *wire.Order, workspaceDigest, session string, now time
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: o.Alone, Repair: o.Repair, Replaces: o.Replaces,
-		SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+		Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	if err := j.save(); err != nil {
 		delete(j.orders, n)
 		return err

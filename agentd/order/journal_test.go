@@ -38,7 +38,7 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	first, second := w.newOrder("a", time.Hour), w.newOrder("b", time.Hour)
 	again := *first // the same order, signed a second time with a later expiry
 	again.SignedAt.Time, again.ExpiresAt.Time = w.now.Add(time.Hour), w.now.Add(20*24*time.Hour)
-	if err := j.Start(first, "", "s", w.now); err != nil {
+	if err := j.Start(first, wire.Signer{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "a"}, wire.OrderDone, new(int), "")
@@ -73,7 +73,7 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.Replaces = "nightly"
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
-	if err := j.Start(tuesday, "", "s", w.now); err != nil {
+	if err := j.Start(tuesday, wire.Signer{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "tue"}, wire.OrderDone, new(int), "")
@@ -145,7 +145,7 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 func FuzzOpen(f *testing.F) {
 	w := newWorld(f, 0)
 	j := openJournal(f, w)
-	if err := j.Start(w.newOrder("a", time.Hour), "", "s", w.now); err != nil {
+	if err := j.Start(w.newOrder("a", time.Hour), wire.Signer{}, "", "s", w.now); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(w.journal)

@@ -20,6 +20,7 @@ import (
 // world is a machine with its disk and its sessions, and the plane that it talks to. Everything happens
 // in one goroutine. Random numbers decide what fails.
 type world struct {
+	signer wire.Signer // has signed whatever the machine verifies next
 	testing.TB
 	rng    *rand.Rand    // nil: nothing fails
 	now    time.Time     // the correct time
@@ -238,12 +239,12 @@ func (w *world) boot() {
 			}
 			return ""
 		},
-		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(namespace string, text, signature []byte) error {
+		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
 			isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
 			if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
-				return refused(wire.OrderSignatureInvalid)
+				return wire.Signer{}, refused(wire.OrderSignatureInvalid)
 			}
-			return nil
+			return w.signer, nil
 		}}}
 	w.r.init()
 }

@@ -121,6 +121,7 @@ type Runner struct {
 
 // start is an order that is being started.
 type start struct {
+	by              wire.Signer
 	workspaceDigest string
 	alone           bool
 	repair          bool

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -13,6 +14,7 @@ import (
 // pendingStop is a verified stop, and the receipt that the plane gets when the stop is carried out.
 type pendingStop struct {
 	*wire.OrderStop
+	by      wire.Signer
 	receipt wire.StopReceipt
 }
 
@@ -27,7 +29,8 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 		}
 		digest := sha256.Sum256(sealed.Sealed)
 		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
-		stop, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
+		stop, by, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
+		err = cmp.Or(err, checkUntil(by, r.Now()))
 		if why, isRefused := errors.AsType[*NotStarted](err); isRefused {
 			r.warn("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
 			receipt.Refused = why.Code
@@ -36,7 +39,7 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 		}
 		r.mu.Lock()
 		if len(r.stops) < maxRunning+maxRepairs+wire.MaxStops {
-			r.stops[Name{stop.Machine, stop.Order}] = pendingStop{stop, receipt}
+			r.stops[Name{stop.Machine, stop.Order}] = pendingStop{stop, by, receipt}
 		}
 		r.mu.Unlock()
 	}
@@ -48,9 +51,11 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 func (r *Runner) obeyStops(ctx context.Context) {
 	r.mu.Lock()
 	ready := maps.Clone(r.stops)
-	for n := range r.stops {
+	for n, stop := range r.stops {
 		if s, starts := r.starting[n]; starts {
-			s.cancel(errStopped)
+			if !stop.by.Confined() { // otherwise the journal must first say whose order it is
+				s.cancel(errStopped)
+			}
 			delete(ready, n)
 		} else {
 			delete(r.stops, n)
@@ -59,7 +64,7 @@ func (r *Runner) obeyStops(ctx context.Context) {
 	r.mu.Unlock()
 	for n, stop := range ready {
 		var err error
-		stop.receipt.Refused, err = r.obey(ctx, n, stop.OrderStop)
+		stop.receipt.Refused, err = r.obey(ctx, n, stop)
 		r.warn("cannot stop order "+n.ID, err)
 		if err == nil {
 			r.acknowledge(stop.receipt)
@@ -68,15 +73,18 @@ func (r *Runner) obeyStops(ctx context.Context) {
 }
 
 // obey ends an order that runs, or forbids one that has not started. It returns a code if the stop does not apply.
-func (r *Runner) obey(ctx context.Context, n Name, stop *wire.OrderStop) (refusal string, err error) {
+func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal string, err error) {
 	e, known := r.Journal.Lookup(n)
+	ended := known && e.State != wire.OrderRunning && e.State != wire.OrderRefused
 	switch {
+	case stop.by.Confined() && !ended && e.Signer != stop.by.Fingerprint: // an unknown order may be another signer's
+		return wire.OrderNotAllowed, nil
 	case known && e.State == wire.OrderRunning && !stop.Covers(e.SignedAt.Time):
 		return wire.OrderExpiredCode, nil
 	case known && e.State == wire.OrderRunning:
 		r.Log.Info("a person has stopped an order", "order", n.ID)
 		return "", r.Sessions.Terminate(ctx, e.Session)
-	case known && e.State != wire.OrderRefused:
+	case ended:
 		r.reportAgain(n) // the plane seems to have missed the end
 		return "", nil
 	case stop.SignedAt.After(r.Now().Add(wire.MaxOrderAhead)): // the journal would keep it for too long
@@ -84,7 +92,7 @@ func (r *Runner) obey(ctx context.Context, n Name, stop *wire.OrderStop) (refusa
 	case !stop.Covers(r.Now().Add(-wire.MaxOrderLife)): // every order that it covers has expired
 		return wire.OrderExpiredCode, nil
 	}
-	return "", r.Journal.Forbid(stop)
+	return "", r.Journal.Forbid(stop.OrderStop)
 }
 
 // acknowledge makes the runner send the receipt with a claim of its own.

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/place"
@@ -27,8 +28,17 @@ type Number int64
 // Now is the number of an addition that a person makes on the machine or over SSH. No removal is later.
 const Now Number = 1<<63 - 1
 
-// ErrRemovedSince means that an addition is older than a removal of the same key.
-var ErrRemovedSince = errors.New("the key was removed after this change was signed")
+// justBefore returns the number at which a change ends the rights that a key had before. The change itself can then be
+// repeated.
+func (n Number) justBefore() Number {
+	if n == Now {
+		return Number(time.Now().UnixMilli()) - 1
+	}
+	return n - 1
+}
+
+// ErrRemovedSince means that an addition is older than a removal of the same key, or than a change of its rights.
+var ErrRemovedSince = errors.New("the key was removed or given other rights after this change was signed")
 
 // removals holds the number of the latest removal of each key, by fingerprint.
 type removals map[string]Number

@@ -20,11 +20,11 @@ func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
 		}
 	}
 	for _, number := range []Number{10, 20} {
-		if _, err := AddAt(data, []byte(line), false, number); !errors.Is(err, ErrRemovedSince) {
+		if _, err := add(data, []byte(line), false, number); !errors.Is(err, ErrRemovedSince) {
 			t.Errorf("addition %d: %v", number, err)
 		}
 	}
-	if added, err := AddAt(data, []byte(line), false, 21); err != nil || len(added) != 1 {
+	if added, err := add(data, []byte(line), false, 21); err != nil || len(added) != 1 {
 		t.Error(added, err)
 	}
 }
@@ -38,7 +38,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 		line, k := key(t, "a")
 		err := os.WriteFile(filepath.Join(data, place.RemovedSignersFile), record, 0o600)
 		if err == nil {
-			_, err = Add(data, []byte(line), false)
+			_, err = add(data, []byte(line), false, Now)
 		}
 		if err == nil {
 			_, err = Remove(data, []string{ssh.FingerprintSHA256(k)}, 2)
@@ -46,7 +46,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := AddAt(data, []byte(line), false, 1); !errors.Is(err, ErrRemovedSince) {
+		if _, err := add(data, []byte(line), false, 1); !errors.Is(err, ErrRemovedSince) {
 			t.Error(err)
 		}
 	})

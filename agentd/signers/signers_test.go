@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -32,7 +33,7 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 		line       string
 		ordersOnly bool
 	}{{dana + " dana@laptop", false}, {ci + " nightly jobs", true}, {ci, true}} {
-		if _, err := Add(data, []byte(x.line+"\n"), x.ordersOnly); err != nil {
+		if _, err := add(data, []byte(x.line+"\n"), x.ordersOnly, Now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -40,7 +41,7 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 	if err != nil || len(all) != 2 || all[0].OrdersOnly || all[0].Comment != "dana@laptop" || !all[1].OrdersOnly || all[1].Comment != "nightly jobs" {
 		t.Fatalf("%+v, %v", all, err)
 	}
-	if keys, err := ForOrders(data); err != nil || len(keys) != 2 {
+	if keys, err := List(data); err != nil || len(keys) != 2 {
 		t.Errorf("%v, %v", keys, err)
 	}
 	// agentd/credential reads this file when it verifies a statement.
@@ -57,11 +58,11 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 	}
 }
 
-func TestKeyInBothListsKeepsAllRights(t *testing.T) {
+func TestAddingAgainWidensKey(t *testing.T) {
 	data := t.TempDir()
 	line, _ := key(t, "a")
 	for _, ordersOnly := range []bool{true, false} {
-		if _, err := Add(data, []byte(line), ordersOnly); err != nil {
+		if _, err := add(data, []byte(line), ordersOnly, Now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -77,10 +78,10 @@ func TestDamagedListIsNotReplaced(t *testing.T) {
 	if err := os.WriteFile(file, []byte("ssh-ed25519 A\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Add(data, []byte(line), false); err == nil || !strings.Contains(err.Error(), "line 1 is not a public key") {
+	if _, err := add(data, []byte(line), false, Now); err == nil || !strings.Contains(err.Error(), "line 1 is not a public key") {
 		t.Error(err)
 	}
-	if _, err := ForOrders(data); err == nil {
+	if _, err := List(data); err == nil {
 		t.Error("a damaged list is accepted")
 	}
 	if b, _ := os.ReadFile(file); string(b) != "ssh-ed25519 A\n" {
@@ -92,7 +93,7 @@ func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
 	data := t.TempDir()
 	for _, seed := range []string{"a", "b"} {
 		line, _ := key(t, seed)
-		if _, err := Add(data, []byte(line+" "+strings.Repeat("x", maxFile/2)), false); (err == nil) != (seed == "a") {
+		if _, err := add(data, []byte(line+" "+strings.Repeat("x", maxFile/2)), false, Now); (err == nil) != (seed == "a") {
 			t.Errorf("key %s: %v", seed, err)
 		}
 	}
@@ -101,23 +102,14 @@ func TestListNeverGrowsBeyondWhatCanBeRead(t *testing.T) {
 	}
 }
 
-func FuzzParse(f *testing.F) {
-	line, _ := key(f, "a")
-	f.Add([]byte(line + " a comment\n# none\n\n"))
-	f.Add([]byte("from=\"10.0.0.1\" " + line + "\r\n"))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		keys, err := parse(b, false)
-		if err != nil {
-			return
-		}
-		var text []byte
-		for _, s := range keys {
-			text = append(text, strings.TrimSpace(s.Key+" "+s.Comment)+"\n"...)
-		}
-		again, err := parse(text, false)
-		same := func(a, b wire.Signer) bool { return a.Key == b.Key }
-		if err != nil || !slices.EqualFunc(keys, again, same) {
-			t.Errorf("%q becomes %q: %v", b, text, err)
-		}
-	})
+// add gives the keys of a list their rights.
+func add(data string, text []byte, ordersOnly bool, number Number) ([]wire.Signer, error) {
+	keys, _, err := signerfile.Read(text)
+	if err != nil {
+		return nil, err
+	}
+	for i := range keys {
+		keys[i].OrdersOnly = keys[i].OrdersOnly || ordersOnly
+	}
+	return Set(data, keys, number)
 }

@@ -12,7 +12,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/wire"
 )
 
 // Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
@@ -24,9 +26,9 @@ import (
 type Bundle struct {
 	Artifact        *Artifact
 	PlaneURL        string
-	Pin             string  // sha256:HEX of the plane's root key; "" if the plane has a public certificate
-	ArtifactSigners Signers // the keys whose artifacts the machine accepts
-	Signers         Signers // the keys whose orders and statements the machine accepts
+	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
+	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
+	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
 }
 
 //go:embed join.sh
@@ -52,7 +54,7 @@ func (b Bundle) Encode() ([]byte, error) {
 		content []byte
 	}{
 		{ManifestFile, a.Bytes}, {SignatureFile, a.Signature}, {bundleArchive, archive}, // readBundle needs this order
-		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", b.Signers.Format()},
+		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signerfile.Format(b.Signers)},
 	} {
 		if err := w.WriteHeader(&tar.Header{Name: f.name, Size: int64(len(f.content)), Mode: 0o600, ModTime: epoch, Format: tar.FormatUSTAR}); err != nil {
 			return nil, err

@@ -81,7 +81,7 @@ type Options struct {
 	CallerRenames bool
 	// StatementSigners lists the public keys that the machine should trust as signers. The list replaces the
 	// machine's current signers. If it is empty, newSigners chooses the default.
-	StatementSigners []byte
+	StatementSigners []wire.Signer
 	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
 	// current setting.
 	Listen string

@@ -1,51 +1,131 @@
 package install
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path"
 	"slices"
+	"strings"
 
-	"golang.org/x/crypto/ssh"
-
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// signers writes the machine's list of signer keys. The keys are sent over SSH, so that the plane cannot
-// influence them (R37). If the existing list has only other people's keys, the returned note says whether that
-// list was kept or replaced.
+// signers writes the machine's lists of signer keys. The keys are sent over SSH, so that the plane cannot
+// influence them (R37). The returned note names the keys that were removed, or says why the lists were kept.
 func (op *installer) signers(ctx context.Context) (note string, err error) {
-	file := path.Join(op.inst.dirs.Data, place.SignersFile)
-	keys := op.opts.StatementSigners
-	if len(keys) == 0 {
-		if op.env.PersonKey == "" {
-			return "", nil
-		}
-		have, _, err := op.inst.remote.ReadFile(ctx, file, sdk.MaxRead) // 1 MiB, the same limit that agentd uses for this file
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("cannot read the signers: %w", err)
-		}
-		keys, note = newSigners(have, op.env.PersonKey, !op.secret.Empty())
-		if keys == nil {
-			return note, nil
+	if len(op.opts.StatementSigners) > 0 {
+		return op.replaceSigners(ctx, op.opts.StatementSigners)
+	}
+	if op.env.PersonKey == "" {
+		return "", nil
+	}
+	have, err := op.readSigners(ctx, place.SignersFile)
+	if err != nil {
+		return "", err
+	}
+	admits := !op.secret.Empty()
+	keys, note := newSigners(have, op.env.PersonKey, admits)
+	if keys == nil {
+		return note, nil
+	}
+	// The former signers have added the narrowed keys, so these go with them. They stay if an admitted machine only
+	// gets its first signer.
+	if !admits {
+		return op.addFirstSigner(ctx, keys)
+	}
+	narrowed := op.listSigners(ctx, place.OrderSignersFile, place.LimitedSignersFile)
+	if len(narrowed) > 0 {
+		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.Names(narrowed), "; ")
+	}
+	return note, op.writeSigners(ctx, keys, nil, nil)
+}
+
+// addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
+func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
+	narrowed := op.listSigners(ctx, place.OrderSignersFile, place.LimitedSignersFile)
+	if slices.ContainsFunc(narrowed, func(s wire.Signer) bool { return s.Key == op.env.PersonKey }) {
+		return "your key keeps its narrowed rights; fleet signers add gives it all rights", nil
+	}
+	return "", op.writeSignerFile(ctx, place.SignersFile, own)
+}
+
+// replaceSigners makes the keys the machine's only signers.
+func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (note string, err error) {
+	have := op.listSigners(ctx, place.SignersFile, place.OrderSignersFile, place.LimitedSignersFile)
+	dropped := slices.DeleteFunc(have, func(s wire.Signer) bool {
+		_, stays := signerfile.Find(keys, s.Fingerprint)
+		return stays
+	})
+	var notes []string
+	if len(dropped) > 0 {
+		notes = append(notes, "removed the signers that are not in the file: "+signerfile.Names(dropped))
+	}
+	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
+	ordersOnly := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerOrdersOnly))
+	limited := signerfile.Format(signerfile.OfKind(keys, wire.SignerLimited))
+	if err := op.writeSigners(ctx, full, ordersOnly, limited); err != nil {
+		return "", err
+	}
+	// This also makes a running agent report the change. An older agent lacks the command.
+	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version},
+		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
+	if err != nil {
+		return "", err
+	}
+	if res.Exit == fault.Usage && len(limited) > 0 {
+		notes = append(notes, "this agent is too old for limited keys, and refuses their orders until it is updated")
+	}
+	return strings.Join(notes, "; "), nil
+}
+
+func (op *installer) readSigners(ctx context.Context, name string) ([]byte, error) {
+	text, _, err := op.inst.remote.ReadFile(ctx, path.Join(op.inst.dirs.Data, name), sdk.MaxRead) // 1 MiB, as for agentd
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	return text, nil
+}
+
+// listSigners returns the keys in the machine's files with these names. It skips a damaged file, which an install must be
+// able to replace.
+func (op *installer) listSigners(ctx context.Context, names ...string) (all []wire.Signer) {
+	for _, name := range names {
+		text, _ := op.readSigners(ctx, name)
+		keys, _, _ := signerfile.Parse(text)
+		for _, s := range keys {
+			s.OrdersOnly = s.OrdersOnly || name != place.SignersFile
+			all = append(all, s)
 		}
 	}
-	// Keys that may sign only orders were authorized by the old signers, so remove these keys when the signers are
-	// replaced. Keep them if an already admitted machine is only getting the person's key as its first signer.
-	if len(op.opts.StatementSigners) > 0 || !op.secret.Empty() {
-		if _, err := op.inst.remote.WriteFile(ctx, path.Join(op.inst.dirs.Data, place.OrderSignersFile), []byte("\n"), 0o600, false); err != nil {
-			return "", fmt.Errorf("cannot write the signers: %w", err)
-		}
+	return all
+}
+
+// writeSigners replaces the three lists.
+func (op *installer) writeSigners(ctx context.Context, full, ordersOnly, limited []byte) error {
+	if err := op.writeSignerFile(ctx, place.LimitedSignersFile, limited); err != nil {
+		return err
 	}
-	if _, err := op.inst.remote.WriteFile(ctx, file, keys, 0o600, false); err != nil {
-		return "", fmt.Errorf("cannot write the signers: %w", err)
+	if err := op.writeSignerFile(ctx, place.OrderSignersFile, ordersOnly); err != nil {
+		return err
 	}
-	return note, nil
+	return op.writeSignerFile(ctx, place.SignersFile, full)
+}
+
+func (op *installer) writeSignerFile(ctx context.Context, name string, text []byte) error {
+	if len(text) == 0 {
+		text = []byte("\n")
+	}
+	if _, err := op.inst.remote.WriteFile(ctx, path.Join(op.inst.dirs.Data, name), text, 0o600, false); err != nil {
+		return fmt.Errorf("cannot write the signers: %w", err)
+	}
+	return nil
 }
 
 // newSigners returns the machine's new signer list, or nil to keep the current list in `have`. `own` is the
@@ -56,14 +136,14 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 // person may be repairing somebody else's machine.
 func newSigners(have []byte, own string, admits bool) (keys []byte, note string) {
 	keys = []byte(own + "\n")
-	list, err := artifact.ParseSigners(have)
+	list, _, err := signerfile.Parse(have)
 	if err == nil && len(list) == 0 {
 		return keys, ""
 	}
-	if slices.ContainsFunc(list, func(k ssh.PublicKey) bool { return bytes.Equal(ssh.MarshalAuthorizedKey(k), keys) }) {
+	if slices.ContainsFunc(list, func(s wire.Signer) bool { return s.Key == own }) {
 		return nil, ""
 	}
-	whose := list.String()
+	whose := signerfile.Names(list)
 	if err != nil {
 		whose = err.Error()
 	}

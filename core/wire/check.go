@@ -146,9 +146,11 @@ type CheckBody struct {
 	Own  []string         `json:"own,omitempty"`
 	Echo Requests         `json:"echo,omitzero"`  // acknowledges the plane's requests that the machine has completed
 	Have map[string]int64 `json:"have,omitempty"` // the material versions in use on the machine, by kind
-	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine.
-	Signers  []string  `json:"signers,omitempty"`
-	Capacity *Capacity `json:"capacity,omitempty"` // omitted until the first measurement
+	// Signers holds the sorted fingerprints of the keys that may sign orders for this machine, of all kinds.
+	Signers []string `json:"signers,omitempty"`
+	// SignerKinds is omitted only by older agents.
+	SignerKinds *SignerKinds `json:"signer_kinds,omitempty"`
+	Capacity    *Capacity    `json:"capacity,omitempty"` // omitted until the first measurement
 	// The "answers" field lists the optional requests that this agent supports: RequestLogs and RequestProbe.
 	// It also has FeatureBatches. Older agents support fewer of them, or none.
 	Answers []string `json:"answers,omitempty"`

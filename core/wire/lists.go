@@ -67,6 +67,8 @@ type Words struct {
 // ResolveRequest is the body of POST /v1/resolve.
 type ResolveRequest struct {
 	Words []string `json:"words"` // IDs, names, or prefixes of names
+	// Signers asks for ResolvedWord.Signers. Older planes refuse the field.
+	Signers bool `json:"signers,omitempty"`
 }
 
 // Resolved is the response to a ResolveRequest. Unknown and ambiguous names are omitted.
@@ -77,8 +79,9 @@ type Resolved struct {
 
 // ResolvedWord pairs a requested ID, name or name prefix with the matching machine.
 type ResolvedWord struct {
-	Word    string  `json:"word"`
-	Machine Machine `json:"machine"`
+	Word    string          `json:"word"`
+	Signers *MachineSigners `json:"signers,omitempty"` // only if the request asks for them
+	Machine Machine         `json:"machine"`
 }
 
 // MachineCounts holds the number of machines in each state. A machine can be counted under several states.

@@ -58,6 +58,8 @@ func OrderEnded(state string) bool {
 const (
 	OrderSignatureInvalid = "signature_invalid"
 	OrderSignerUnknown    = "signer_unknown"
+	OrderSignerExpired    = "signer_expired" // SignerLimits.Until has passed
+	OrderNotAllowed       = "not_allowed"    // the limits of the key do not allow this order or stop
 	OrderExpiredCode      = "expired"
 	OrderWorkspaceMissing = CodeWorkspaceMissing
 	OrderUnreadable       = "order_unreadable" // the order is damaged, or encrypted for a key that the machine does not have

@@ -3,7 +3,10 @@ package wire
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/hex"
+	"slices"
 	"strings"
+	"time"
 )
 
 // SchemaSigners is the schema of Signers.
@@ -15,6 +18,95 @@ type Signer struct {
 	Comment     string `json:"comment"`
 	OrdersOnly  bool   `json:"orders_only"` // the key can sign orders, but not the plane's URL and trust roots
 	Key         string `json:"key"`         // in the format of authorized_keys, without a comment
+	// Limits is nil unless the key is limited. OrdersOnly is then true.
+	Limits *SignerLimits `json:"limits,omitempty"`
+}
+
+// SignerLimits says what a limited key may run, and for how long. At least one field is set. Without commands and
+// scripts, the key may sign any order until its time runs out.
+type SignerLimits struct {
+	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
+	Scripts  []AllowedScript `json:"scripts,omitempty"`
+	Until    Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
+}
+
+// AllowedScript is a script that a limited key may run without arguments.
+type AllowedScript struct {
+	SHA256 string `json:"sha256"` // see ScriptDigest
+	Name   string `json:"name"`   // replaces the name in the order
+}
+
+// ScriptDigest returns the SHA-256 of an Order.Script, in hexadecimal.
+func ScriptDigest(script []byte) string {
+	sum := sha256.Sum256(script)
+	return hex.EncodeToString(sum[:])
+}
+
+// SignerKind says which rights a signer has.
+type SignerKind string
+
+// Values of SignerKind.
+const (
+	SignerFull       SignerKind = "full"        // any order, and the plane's URL and trust roots
+	SignerOrdersOnly SignerKind = "orders-only" // any order
+	SignerLimited    SignerKind = "limited"     // what SignerLimits allows
+	SignerUnstated   SignerKind = "unknown"     // only in a report: the agent does not tell the kinds
+)
+
+// Kind returns the kind of the signer.
+func (s Signer) Kind() SignerKind {
+	switch {
+	case s.Limits != nil:
+		return SignerLimited
+	case s.OrdersOnly:
+		return SignerOrdersOnly
+	}
+	return SignerFull
+}
+
+// Confined reports whether the key may run only listed commands and scripts.
+func (s Signer) Confined() bool {
+	return s.Limits != nil && len(s.Limits.Commands)+len(s.Limits.Scripts) > 0
+}
+
+// Expired reports whether the key's time has run out.
+func (s Signer) Expired(now time.Time) bool {
+	return s.Limits != nil && !s.Limits.Until.IsZero() && !now.Before(s.Limits.Until.Time)
+}
+
+// SameRights reports whether two signers have the same kind and limits.
+func (s Signer) SameRights(other Signer) bool {
+	if s.Limits == nil || other.Limits == nil {
+		return s.Kind() == other.Kind()
+	}
+	a, b := s.Limits, other.Limits
+	return slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts) && a.Until.Equal(b.Until.Time)
+}
+
+// MaxReportedSigners is the maximum length of CheckBody.Signers.
+const MaxReportedSigners = 256
+
+// SignerKinds completes CheckBody.Signers. A key that is in neither list is a full signer. The limits themselves stay
+// on the machine, because the plane must not learn commands (R39).
+type SignerKinds struct {
+	OrdersOnly []string `json:"orders_only,omitempty"`
+	Limited    []string `json:"limited,omitempty"`
+	// Incomplete means that the machine may accept more keys: it has too many to report, or cannot read their list.
+	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// MachineSigners is what a machine last told the plane about its signers. Nobody has verified it.
+type MachineSigners struct {
+	Signers []ReportedSigner `json:"signers"`
+	// Incomplete means that the machine may accept other keys too. That is also so before its first check.
+	Incomplete bool     `json:"incomplete,omitempty"`
+	AgeS       *float64 `json:"age_s"` // the age of the machine's last check by the plane's clock; null before the first
+}
+
+// ReportedSigner is one key of a MachineSigners.
+type ReportedSigner struct {
+	Fingerprint string     `json:"fingerprint"`
+	Kind        SignerKind `json:"kind"`
 }
 
 // Signers is the document that `agentd signers ls` prints.

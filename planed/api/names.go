@@ -85,7 +85,14 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 				places, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
 			}
 			if err == nil && len(places) == 1 {
-				err = a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error { return add(wire.ResolvedWord{Word: word, Machine: a.view(r)}) })
+				err = a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {
+					found := wire.ResolvedWord{Word: word, Machine: a.view(r)}
+					if req.Signers {
+						found.Signers = r.ReportedSigners()
+						found.Signers.AgeS = found.Machine.LastCheckAgeS
+					}
+					return add(found)
+				})
 			}
 			if err != nil {
 				return err

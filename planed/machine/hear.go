@@ -18,7 +18,6 @@ const (
 	maxBlockers = wire.MaxBlockers
 	maxWord     = 64
 	maxText     = wire.MaxBlockerText
-	maxSigners  = 256
 )
 
 // Check is one check as the plane received it.
@@ -103,7 +102,9 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	h.Changed = true
 	r.Told.Digest = c.Digest
 	r.Held = heldOf(body.Have)
+	before := r.Told
 	r.tell(c, body)
+	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
 	r.answer(body.Echo)
 	if ev := r.adoptName(body.Name, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
@@ -113,7 +114,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 4
+const bodyFormat = 5
 
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -136,7 +137,8 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 	if b.ServiceManager != "" {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
-	t.Signers, t.Capacity, t.Answers = signers(b.Signers), capacity(b.Capacity), answers(b.Answers)
+	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
+	t.tellSigners(b)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = facts(b.Facts)
 	}
@@ -177,16 +179,6 @@ func answers(reported []string) (known []string) {
 		}
 	}
 	return known
-}
-
-// signers returns the valid fingerprints, at most maxSigners.
-func signers(all []string) (valid []string) {
-	for _, s := range all {
-		if wire.IsFingerprint(s) && len(valid) < maxSigners {
-			valid = append(valid, s)
-		}
-	}
-	return valid
 }
 
 // stopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).

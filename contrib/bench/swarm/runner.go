@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/artifact"
 	address "fleet.example/fleet/core/order"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -51,10 +52,13 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 	r := &order.Runner{
 		Journal: m.orders.journal,
 		Gate: &order.Gate{
-			Machine:   func() string { return m.ID },
-			Address:   m.orders.address,
-			Key:       m.orders.journal,
-			Signature: order.SignedBy(func() (artifact.Signers, error) { return s.options.Orders.Signers, nil }),
+			Machine: func() string { return m.ID },
+			Address: m.orders.address,
+			Key:     m.orders.journal,
+			Signature: order.SignedBy(func() ([]wire.Signer, error) {
+				keys, _, err := signerfile.Parse(s.options.Orders.Signers.Format())
+				return keys, err
+			}),
 		},
 		Dial: func() (order.Plane, error) {
 			plane, cred, err := loop.Connect()

@@ -5,9 +5,9 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -20,7 +20,7 @@ func TestSigners(t *testing.T) {
 		if keys, err := artifact.ParseSigners([]byte(form)); len(keys) != 1 {
 			t.Error(name, keys, err)
 		}
-		if keys, err := signers.Add(t.TempDir(), []byte(form), true); len(keys) != 1 {
+		if keys, _, err := signerfile.Read([]byte(form)); len(keys) != 1 {
 			t.Error(name, keys, err)
 		}
 	}

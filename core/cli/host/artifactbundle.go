@@ -15,6 +15,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
 )
 
 type artifactBundleOptions struct {
@@ -69,7 +71,7 @@ func (opts *artifactBundleOptions) run(ctx context.Context, e *env, c *command.C
 		return err
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
-	if b.Signers, err = bundleSigners(opts.signersFile, p); err != nil {
+	if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
 		return err
 	}
 	if b.ArtifactSigners, err = e.signers(); err != nil {
@@ -91,7 +93,7 @@ func (opts *artifactBundleOptions) run(ctx context.Context, e *env, c *command.C
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin}
 	return c.Show(doc, nil, func() error {
-		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", m.Version, m.OS, m.Arch, b.PlaneURL, b.Signers)
+		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", m.Version, m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
 		c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
 		return err
@@ -99,18 +101,15 @@ func (opts *artifactBundleOptions) run(ctx context.Context, e *env, c *command.C
 }
 
 // bundleSigners returns the keys in --signers, or else the key with which the person logged in.
-func bundleSigners(file string, p *operator.Plane) (artifact.Signers, error) {
-	keys := []byte(p.PublicKey())
+func bundleSigners(c *command.Call, file string, p *operator.Plane) ([]wire.Signer, error) {
 	if file != "" {
-		var err error
-		if keys, err = readSigners(file); err != nil {
-			return nil, err
-		}
+		return readSigners(c, file)
 	}
-	if len(keys) == 0 {
+	if p.PublicKey() == "" {
 		return nil, fault.Usagef("this computer has not stored your public login key").WithHint("log in again, or name the signers with --signers FILE")
 	}
-	return artifact.ParseSigners(keys)
+	keys, _, err := signerfile.Read([]byte(p.PublicKey()))
+	return keys, err
 }
 
 // currentPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted

@@ -145,7 +145,10 @@ func (s *cancellation) verdict(stopped bool) error {
 		if s.refused(o) {
 			refused++
 		}
-		if o.Stop == wire.OrderSignerUnknown {
+		switch o.Stop {
+		case wire.OrderNotAllowed:
+			hint = "a limited key can end only the running orders that it has signed; ask another signer to cancel the order"
+		case wire.OrderSignerUnknown, wire.OrderSignerExpired:
 			hint = "the machine does not accept the key that signed the stop; ask one of its signers to cancel the order"
 		}
 	}

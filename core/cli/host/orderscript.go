@@ -31,40 +31,18 @@ func readScript(c *command.Call, name string) ([]byte, error) {
 	return decodeScript(name, saved)
 }
 
-// decodeScript returns a script in the form that an interpreter reads. A shell would skip a first line with a byte order
-// mark, such as set -e, and still exit with 0. A script whose first line needs no conversion keeps every byte, because it
-// can carry an archive.
+// decodeScript returns a script in the form that an interpreter reads, or an error if an order cannot carry it.
 func decodeScript(name string, saved []byte) ([]byte, error) {
-	script := saved
-	if hasForeignLine(saved) {
-		script = textfile.Decode(saved)
-	}
+	script := textfile.DecodeScript(saved)
 	switch {
 	case len(bytes.TrimSpace(script)) == 0:
 		return nil, fault.Usagef("the script %s is empty", name)
-	case bytes.Contains(firstLine(script), []byte{0}):
+	case bytes.Contains(textfile.FirstLine(script), []byte{0}):
 		return nil, fault.Usagef("the script %s is not text", name).WithHint("to run a program, copy it with fleet cp, and name it after --")
 	case len(script) > wire.MaxOrderInput:
 		return nil, fault.Usagef("in UTF-8, the script is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
 	}
 	return script, nil
-}
-
-// hasForeignLine reports whether the first line of a script is UTF-16, has a byte order mark, or ends in CR LF or CR.
-func hasForeignLine(script []byte) bool {
-	decoded := textfile.Decode(script)
-	if !bytes.Contains(decoded, []byte("\n")) {
-		return !bytes.Equal(script, decoded)
-	}
-	return !bytes.HasPrefix(script, firstLine(decoded))
-}
-
-// firstLine returns the first line of a text, with its LF.
-func firstLine(text []byte) []byte {
-	for line := range bytes.Lines(text) {
-		return line
-	}
-	return nil
 }
 
 // scriptName returns the name under which lists show a script.
@@ -78,7 +56,7 @@ func scriptName(file string) wire.Exact {
 // isForeignScript reports whether argv starts a shell that reads a script in Windows format from "input".
 func isForeignScript(argv []string, input []byte) bool {
 	return slices.Contains([]string{"sh", "bash", "dash", "ash", "ksh", "zsh"}, path.Base(argv[0])) &&
-		!slices.Contains(argv, "-c") && hasForeignLine(input)
+		!slices.Contains(argv, "-c") && textfile.HasForeignLine(input)
 }
 
 func noteForeignScript(c *command.Call) {

@@ -1,12 +1,17 @@
 package host
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
 )
 
 var signersSpec = fanout.Spec{Does: "read or change its signers", Several: true, Linked: true}
@@ -33,3 +38,27 @@ const maxSigners = 64 << 10
 
 // changeNumber returns the flag that tells agentd where a change of the signers stands among all changes (R37).
 func changeNumber() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
+
+// readSigners reads the file that --signers names.
+func readSigners(c *command.Call, file string) ([]wire.Signer, error) {
+	text, err := artifact.ReadFile(file, 256<<10)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	return parseSigners(c, "--signers", file, text)
+}
+
+// parseSigners reads the list of signers in the file that a flag names, and prints the warnings about it.
+func parseSigners(c *command.Call, flag, file string, text []byte) ([]wire.Signer, error) {
+	keys, warnings, err := signerfile.Read(text)
+	switch {
+	case err != nil:
+		return nil, fault.Usagef("%s: %s: %s", flag, file, err)
+	case len(keys) == 0:
+		return nil, fault.Usagef("%s: %s contains no public key", flag, file)
+	}
+	for _, warning := range warnings {
+		c.Notef("warning: %s: %s", file, warning)
+	}
+	return keys, nil
+}

@@ -1,0 +1,146 @@
+package signers
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+// Set gives each of the keys exactly the rights that it names, whatever rights the key had. It returns the keys that
+// are new or have other rights than before. It changes nothing if one of the keys was removed, or was given other
+// rights, at the number or later.
+func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer, err error) {
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if err := checkNotRemoved(data, keys, number); err != nil {
+		return nil, err
+	}
+	all, err := List(data)
+	if err != nil {
+		return nil, err
+	}
+	var superseded []string
+	for _, s := range keys {
+		i := slices.IndexFunc(all, func(have wire.Signer) bool { return have.Fingerprint == s.Fingerprint })
+		// A narrowed key counts even if it is new, because an older order that gives it all rights may be on its way.
+		if s.Kind() != wire.SignerFull || i >= 0 && !all[i].SameRights(s) {
+			superseded = append(superseded, s.Fingerprint)
+		}
+		switch {
+		case i < 0:
+			all = append(all, s)
+			changed = append(changed, s)
+		case !all[i].SameRights(s):
+			all[i] = s
+			changed = append(changed, s)
+		}
+	}
+	if len(superseded) > 0 {
+		if err := recordRemoval(data, superseded, number.justBefore()); err != nil {
+			return nil, err
+		}
+	}
+	if err := store(data, all); err != nil {
+		return nil, err
+	}
+	return changed, nil
+}
+
+// Replace makes the keys the machine's only signers, even if its files are damaged. It returns the other keys that the
+// machine accepted, as far as it can read them.
+func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error) {
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	for _, l := range lists {
+		have, _ := l.read(data)
+		for _, s := range have {
+			if !has(keys, s.Fingerprint) && !has(dropped, s.Fingerprint) {
+				dropped = append(dropped, s)
+			}
+		}
+	}
+	return dropped, store(data, keys)
+}
+
+// store puts each key into the file of its kind. It writes the file with the widest rights last, so that a full disk
+// cannot take the rights from a key that is being narrowed. The caller holds the lock.
+func store(data string, keys []wire.Signer) error {
+	texts := map[list][]byte{}
+	for _, l := range lists {
+		want := signerfile.OfKind(keys, l.kind)
+		have, err := l.read(data)
+		same := func(a, b wire.Signer) bool { return a.Key == b.Key && a.Comment == b.Comment && a.SameRights(b) }
+		if err == nil && slices.EqualFunc(have, want, same) {
+			continue
+		}
+		if texts[l], err = l.format(want); err != nil {
+			return err
+		}
+	}
+	for _, l := range slices.Backward(lists) {
+		text, differs := texts[l]
+		if !differs {
+			continue
+		}
+		if err := l.write(data, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Remove deletes the keys with these fingerprints, of all kinds. It returns the fingerprints that it did not find. A
+// file that it cannot read or write causes an error, but does not keep the keys in the other files.
+func Remove(data string, fingerprints []string, number Number) (missing []string, err error) {
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	for _, f := range fingerprints {
+		missing = append(missing, strings.TrimSuffix(f, "=")) // some programs print a fingerprint with padding
+	}
+	fingerprints = slices.Clone(missing)
+	failures := []error{recordRemoval(data, fingerprints, number)} // the keys go even without the record
+	for _, l := range lists {
+		have, err := l.remove(data, fingerprints)
+		failures = append(failures, err)
+		missing = slices.DeleteFunc(missing, func(f string) bool { return has(have, f) })
+	}
+	if err := errors.Join(failures...); err != nil {
+		return nil, err
+	}
+	return missing, nil
+}
+
+// remove deletes keys from one file, and returns the keys that the file had before.
+func (l list) remove(data string, fingerprints []string) ([]wire.Signer, error) {
+	have, err := l.read(data)
+	if err != nil {
+		return nil, err
+	}
+	keep := slices.DeleteFunc(slices.Clone(have), func(s wire.Signer) bool { return slices.Contains(fingerprints, s.Fingerprint) })
+	if len(keep) == len(have) {
+		return have, nil
+	}
+	text, err := l.format(keep)
+	if err != nil {
+		return nil, err
+	}
+	return have, l.write(data, text)
+}
+
+func has(keys []wire.Signer, fingerprint string) bool {
+	_, found := signerfile.Find(keys, fingerprint)
+	return found
+}

@@ -1,0 +1,136 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/audit"
+)
+
+// maxAuditedSigners is how many keys one detail of an audit entry names.
+const maxAuditedSigners = 16
+
+// tellSigners stores the signers of a check. A machine that cannot say which keys it accepts may still accept those that
+// it reported before, so they stay.
+func (t *Told) tellSigners(b *wire.CheckBody) {
+	reported := validFingerprints(b.Signers)
+	if len(reported) == 0 && !knowsSigners(b) {
+		if t.SignerKinds != nil || b.SignerKinds != nil {
+			t.SignerKinds = kindsOf(t.Signers, t.SignerKinds)
+			t.SignerKinds.Incomplete = true
+		}
+		return
+	}
+	t.Signers = reported
+	t.SignerKinds = nil
+	if b.SignerKinds != nil {
+		t.SignerKinds = kindsOf(reported, b.SignerKinds)
+		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.Signers) > wire.MaxReportedSigners
+	}
+}
+
+// knowsSigners reports whether a check without signers means that the machine has none. An older agent also omits them
+// until it has read them.
+func knowsSigners(b *wire.CheckBody) bool {
+	if b.SignerKinds != nil {
+		return !b.SignerKinds.Incomplete
+	}
+	return b.Readiness != nil && len(b.Own) == 0 && !slices.ContainsFunc(b.Readiness.Blockers, isSignersUnreadable)
+}
+
+func isSignersUnreadable(b wire.Blocker) bool { return b.Code == wire.OrderSignersUnreadable }
+
+// validFingerprints returns the valid fingerprints, at most wire.MaxReportedSigners.
+func validFingerprints(all []string) (valid []string) {
+	for _, s := range all {
+		if wire.IsFingerprint(s) && len(valid) < wire.MaxReportedSigners {
+			valid = append(valid, s)
+		}
+	}
+	return valid
+}
+
+// kindsOf returns the kinds of these keys, and of no others. "reported" may be nil.
+func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
+	kinds := new(wire.SignerKinds)
+	for _, key := range keys {
+		switch kindOf(key, reported) {
+		case wire.SignerOrdersOnly:
+			kinds.OrdersOnly = append(kinds.OrdersOnly, key)
+		case wire.SignerLimited:
+			kinds.Limited = append(kinds.Limited, key)
+		}
+	}
+	return kinds
+}
+
+func kindOf(key string, kinds *wire.SignerKinds) wire.SignerKind {
+	switch {
+	case kinds == nil:
+		return wire.SignerUnstated
+	case slices.Contains(kinds.OrdersOnly, key):
+		return wire.SignerOrdersOnly
+	case slices.Contains(kinds.Limited, key):
+		return wire.SignerLimited
+	}
+	return wire.SignerFull
+}
+
+// ReportedSigners returns what the machine last said about its signers, without the age.
+func (r *Row) ReportedSigners() *wire.MachineSigners {
+	t := &r.Told
+	report := &wire.MachineSigners{Signers: []wire.ReportedSigner{}}
+	for _, key := range t.Signers {
+		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: kindOf(key, t.SignerKinds)})
+	}
+	if t.SignerKinds != nil {
+		report.Incomplete = t.SignerKinds.Incomplete
+		return report
+	}
+	unread := len(t.Signers) == 0 && t.ProbedAt.IsZero()
+	report.Incomplete = unread || len(t.Signers) == wire.MaxReportedSigners || slices.ContainsFunc(t.Blockers, isSignersUnreadable)
+	return report
+}
+
+// changesSince returns the audit events for a changed version and changed signers. The first check changes neither.
+func (r *Row) changesSince(before *Told, now time.Time) (events []audit.Event) {
+	if before.Said == "" {
+		return nil
+	}
+	if from, to := before.Version, r.Told.Version; from != to && from != "" && to != "" {
+		events = append(events, r.event(now, r.actor(), "machine.update", map[string]string{"from": from, "to": to}))
+	}
+	if detail := signerChanges(before, &r.Told); len(detail) > 0 {
+		events = append(events, r.event(now, r.actor(), "machine.signers", detail))
+	}
+	return events
+}
+
+// signerChanges names the keys that were added, were removed, or have another kind.
+func signerChanges(before, after *Told) map[string]string {
+	changes := map[string][]string{}
+	for _, key := range after.Signers {
+		was, is := kindOf(key, before.SignerKinds), kindOf(key, after.SignerKinds)
+		switch {
+		case !slices.Contains(before.Signers, key):
+			changes["added"] = append(changes["added"], key+" ("+string(is)+")")
+		case was != is && was != wire.SignerUnstated && is != wire.SignerUnstated:
+			changes["changed"] = append(changes["changed"], key+" ("+string(is)+")")
+		}
+	}
+	for _, key := range before.Signers {
+		if !slices.Contains(after.Signers, key) {
+			changes["removed"] = append(changes["removed"], key)
+		}
+	}
+	detail := map[string]string{}
+	for name, keys := range changes {
+		detail[name] = strings.Join(keys[:min(len(keys), maxAuditedSigners)], ", ")
+		if more := len(keys) - maxAuditedSigners; more > 0 {
+			detail[name] += " and " + itoa(int64(more)) + " more"
+		}
+	}
+	return detail
+}
