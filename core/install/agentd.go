@@ -5,6 +5,8 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh"
 )
 
@@ -17,6 +19,32 @@ func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...st
 	if len(args) > 1 && (args[1] == "ls" || args[1] == "show") {
 		open = openToRead
 	}
+	return e.agentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
+}
+
+// RemoveSignersScript removes signers from the agent in $data. Its arguments are the flag --number and the
+// fingerprints. It works with an agent of any version: an older one lacks the flag, and leaves a limited key in its file,
+// where the next update would find it.
+const RemoveSignersScript = `number=$1; shift
+"$data/current/agentd" help signers rm | grep -q -e --number || number=
+"$data/current/agentd" signers rm $number "$@" --data "$data"
+code=$?
+file=$data/` + place.LimitedSignersFile + `
+for key; do
+  grep -qsF "` + signerfile.Marker + `$key " "$file" || continue
+  (umask 077; grep -vF "` + signerfile.Marker + `$key " "$file" >"$file.$$"; [ $? -le 1 ]) && mv "$file.$$" "$file" && continue
+  rm -f "$file.$$"; echo "cannot remove $key from $file" >&2; exit 1
+done
+exit $code`
+
+// RemoveSigners runs RemoveSignersScript on a linked machine. "number" is the flag, with its value.
+func (e *Env) RemoveSigners(ctx context.Context, l operator.Link, number string, fingerprints []string) error {
+	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
+	return err
+}
+
+// agentdScript runs a script that ends as agentd does. The script finds the data directory in $data.
+func (e *Env) agentdScript(ctx context.Context, l operator.Link, open opener, body string, in []byte, args []string) ([]byte, error) {
 	m := e.newLinked(l)
 	disconnect, err := m.connect(ctx, open)
 	if err != nil {
@@ -34,7 +62,7 @@ func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...st
 	res, err := m.inst.remote.Script(ctx, withSecret(ssh.Script{Args: append([]string{m.inst.dirs.Data}, args...), Body: `
 data=$1
 shift
-exec "$data/current/agentd" "$@" --data "$data"`}, in))
+` + body}, in))
 	switch {
 	case err != nil:
 		return nil, err

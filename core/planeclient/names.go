@@ -62,3 +62,30 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
 	return ask[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
 }
+
+// Signers returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
+// that the plane does not know. Older planes answer with wire.CodeBadRequest or wire.CodeNotFound.
+func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.MachineSigners, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	defer cancel()
+	found := make(map[string]wire.MachineSigners, len(ids))
+	memory := 0
+	for part := range slices.Chunk(ids, wire.MaxResolve) {
+		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part, Signers: true})
+		if err != nil {
+			return nil, err
+		}
+		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
+			if r.Machine.ID != r.Word || r.Signers == nil {
+				return c.incomplete()
+			}
+			found[r.Word] = *r.Signers
+			memory += memoryOf(&r.Machine, size)
+			return kept(memory, "name fewer machines")
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}

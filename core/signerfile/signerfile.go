@@ -24,9 +24,9 @@ import (
 // MaxSize is the maximum size of a list, in bytes.
 const MaxSize = 1 << 20
 
-// marker begins the line of a narrowed key. The key's fingerprint follows it without a space, so that a shell script
+// Marker begins the line of a narrowed key. The key's fingerprint follows it without a space, so that a shell script
 // can find the line.
-const marker = "narrowed:"
+const Marker = "narrowed:"
 
 // Parse reads a list. A key can occur several times. Each warning names an option that narrows a key for sshd, but not
 // for a machine's agent.
@@ -42,7 +42,7 @@ func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) {
 		if bytes.HasPrefix(line, []byte("---- BEGIN SSH2 PUBLIC KEY")) {
 			return nil, nil, fmt.Errorf("line %d is not a public key in OpenSSH's format; convert the file with ssh-keygen -i -f FILE", n+1)
 		}
-		if bytes.HasPrefix(line, []byte(marker)) {
+		if bytes.HasPrefix(line, []byte(Marker)) {
 			_, line, _ = bytes.Cut(line, []byte(" "))
 		}
 		key, comment, options, _, err := ssh.ParseAuthorizedKey(line)
@@ -100,7 +100,7 @@ func Format(keys []wire.Signer) []byte {
 	var b bytes.Buffer
 	for _, s := range keys {
 		if s.Kind() != wire.SignerFull {
-			fmt.Fprintf(&b, "%s%s %s ", marker, s.Fingerprint, formatOptions(s.Limits))
+			fmt.Fprintf(&b, "%s%s %s ", Marker, s.Fingerprint, formatOptions(s.Limits))
 		}
 		b.WriteString(plainLine(s))
 	}

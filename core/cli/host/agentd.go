@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
@@ -17,8 +18,8 @@ type agentdCall struct {
 	// outcome converts the command's output, or its error, to the result for one machine. "many" is true if the command
 	// line can select more than one machine.
 	outcome func(out []byte, err error, many bool) (fanout.Outcome, error)
-	// table, if set, prints the successful results together.
-	table func([]fanout.Done) error
+	// overSSH, if set, replaces the single command that "args" and "input" describe.
+	overSSH func(context.Context, *install.Env, operator.Link) ([]byte, error)
 	// orOrder and asOrder are set if the command has --or-order. The order gets orderInput as its standard input.
 	orOrder    *orOrderOptions
 	asOrder    func(wire.MachineAgent) (choreOrder, error)
@@ -47,7 +48,7 @@ func (call agentdCall) run(ctx context.Context, e *env, c *command.Call) error {
 		if o.Link == nil {
 			return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
 		}
-		out, err := installer.Agentd(ctx, *o.Link, call.input, call.args...)
+		out, err := call.runOverSSH(ctx, installer, *o.Link)
 		return call.outcome(out, err, sel.Many())
 	}
 	if call.orOrder != nil && call.orOrder.on {
@@ -57,5 +58,12 @@ func (call agentdCall) run(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return sel.Each(ctx, c, machines, overSSH, call.table)
+	return sel.Each(ctx, c, machines, overSSH, nil)
+}
+
+func (call agentdCall) runOverSSH(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
+	if call.overSSH != nil {
+		return call.overSSH(ctx, installer, link)
+	}
+	return installer.Agentd(ctx, link, call.input, call.args...)
 }

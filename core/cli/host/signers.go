@@ -20,10 +20,13 @@ func signersCommand(b Build) *command.Command {
 	return &command.Command{
 		Name:    "signers",
 		Summary: "manage the SSH keys that may sign orders for machines",
-		Help: `A machine runs an order only if one of its signers signed it. A signer can also sign a new URL
-or root certificate of the plane (fleet rotate url, fleet rotate ca), unless it was added with
---orders-only. The plane cannot change the signers, so these commands connect over SSH, or
-leave a signed order with --or-order.`,
+		Help: `A machine runs an order only if one of its signers signed it. A signer that may run any command
+has the agent's account, and can change the signers too. Give a script, a CI job or a coding
+agent a limited key: fleet signers add --allow.
+
+A full signer can also sign a new URL or root certificate of the plane (fleet rotate url, fleet
+rotate ca). The plane cannot change the signers, so add and rm connect over SSH, or leave a signed
+order with --or-order.`,
 		Sub: []*command.Command{signersListCommand(b), signersAddCommand(b), signersRemoveCommand(b)},
 	}
 }

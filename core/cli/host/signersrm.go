@@ -3,11 +3,12 @@ package host
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/wire"
@@ -24,7 +25,8 @@ func signersRemoveCommand(b Build) *command.Command {
 		Name:    "rm",
 		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
 		Summary: "remove a signer from machines",
-		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n\n" + orOrderHelp +
+		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n" +
+			"An order that runs continues: fleet order cancel --running ends it.\n\n" + orOrderHelp +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
 		Max:   -1,
 		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.flags()...),
@@ -36,13 +38,17 @@ func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Ca
 	if len(opts.fingerprints) == 0 {
 		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
 	}
-	for _, k := range opts.fingerprints {
+	for i, k := range opts.fingerprints {
 		if err := hostkey.CheckFingerprint(k); err != nil {
 			return fault.Usagef("--key: %s", err)
 		}
+		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
 	}
-	call := agentdCall{spec: signersSpec, args: append([]string{"signers", "rm"}, opts.fingerprints...), outcome: opts.outcome}
+	call := agentdCall{spec: signersSpec, outcome: opts.outcome}
 	number := changeNumber()
+	call.overSSH = func(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
+		return nil, installer.RemoveSigners(ctx, link, number, opts.fingerprints)
+	}
 	call.orOrder = &opts.orOrder
 	call.asOrder = func(agent wire.MachineAgent) (choreOrder, error) { return opts.order(agent, number), nil }
 	return call.run(ctx, e, c)
@@ -51,12 +57,14 @@ func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Ca
 // order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
 // for the orders that the key has signed. A machine that lacks the key has not failed.
 func (opts *signersRemoveOptions) order(agent wire.MachineAgent, number string) choreOrder {
-	script := fmt.Sprintf(`"$FLEET_AGENTD" signers rm "$@"; code=$?; [ $code = %d ] || exit $code`, fault.NotFound)
-	order := shellOrder(script, opts.fingerprints...)
-	if isNewAgent(agent) {
-		order = shellOrder(script, append([]string{number}, opts.fingerprints...)...)
-		order.Repair = true
-	}
+	// Only this message means that the machine lacks a key. Other errors can have the same exit code.
+	const script = `data=${FLEET_AGENTD%/current/agentd}
+said=$(exec 2>&1; ` + install.RemoveSignersScript + `) && exit
+code=$?
+case $code:$said in 5:*"not a signer of this machine: "*) exit 0; esac
+printf '%s\n' "$said" >&2; exit $code`
+	order := shellOrder(script, append([]string{number}, opts.fingerprints...)...)
+	order.Repair = isNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
 	return order

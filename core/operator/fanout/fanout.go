@@ -131,7 +131,6 @@ var withoutSSH = map[string]string{
 	"uninstall":   orOrder,
 	"signers add": orOrder,
 	"signers rm":  orOrder,
-	"signers ls":  `fleet run MACHINE -- sh -c '"$FLEET_AGENTD" signers ls'`,
 	"proxy set":   orOrder,
 	"start":       "run agentd start on the machine",
 	"stop":        "run agentd stop on the machine",
