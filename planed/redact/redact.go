@@ -58,11 +58,36 @@ func scrubToken(t string) string {
 		i := strings.Index(t, core)
 		return t[:i] + Mark + t[i+len(core):]
 	}
-	if hasQuad(t) {
+	if hasQuad(t) || hasColonAddress(t) {
 		return Mark
 	}
 	return t
 }
+
+// maxAddress is the length of the longest IPv6 address, in bytes.
+const maxAddress = 45
+
+// hasColonAddress reports whether an IPv6 or hardware address is a part of t, as in addr:2001:db8::7 or
+// mac-52:54:00:12:34:56. The part lies between punctuation marks and has a digit, so std::add is not an address.
+func hasColonAddress(t string) bool {
+	if strings.Count(t, ":") < 2 && strings.Count(t, "-") < 5 {
+		return false
+	}
+	for start := range len(t) {
+		if !hex(t[start]) || start > 0 && !punctuation(t[start-1]) {
+			continue
+		}
+		for end := start + 1; end <= min(len(t), start+maxAddress); end++ {
+			part := t[start:end]
+			if (end == len(t) || punctuation(t[end])) && strings.ContainsAny(part, "0123456789") && isAddress(part) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func punctuation(c byte) bool { return strings.IndexByte(".:-_%", c) >= 0 }
 
 // isAddress reports whether t as a whole is an address.
 func isAddress(t string) bool {

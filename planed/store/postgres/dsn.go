@@ -40,6 +40,13 @@ var (
 	// missingValue matches an empty setting before the password, as in "user= password=x". pgx would parse the
 	// password as that setting's value, and the server would then quote it in an error.
 	missingValue = regexp.MustCompile(`=\s+(ssl)?password\s*=`)
+
+	urlForm         = regexp.MustCompile(`^postgres(ql)?://`)
+	urlPassword     = regexp.MustCompile(`^([a-z]+://[^:/@]*:)[^/]*@`)
+	passwordSetting = regexp.MustCompile(`(?i)(ssl)?(password|pwd)\s*=`)
+	// These match the text before a setting that starts where pgx expects one.
+	beforeParameter = regexp.MustCompile(`\?(.*&)?$`)
+	beforeKeyword   = regexp.MustCompile(`(^|\s|\w')$`)
 )
 
 // extractDSN returns the connection string in file, without comments. It rejects common mistakes that pgx would
@@ -51,8 +58,34 @@ func extractDSN(file []byte) (secret.Text, error) {
 		return secret.Text{}, errors.New("the file must contain only the connection string, without quotes or a variable name")
 	case missingValue.MatchString(text):
 		return secret.Text{}, errors.New("in the connection string, the setting that precedes password= has no value")
+	case hasMisplacedPassword(text):
+		return secret.Text{}, errors.New("in the connection string, password= follows a wrong separator; separate settings with spaces, or in a URL with ? and &")
 	}
 	return secret.Of(text), nil
+}
+
+// hasMisplacedPassword reports whether pgx would read a password as part of another setting, as in
+// "user=fleet,password=x". Errors quote the user, the host, the database and the names of files.
+func hasMisplacedPassword(dsn string) bool {
+	before, separators := beforeKeyword, " \t\r\n"
+	if urlForm.MatchString(dsn) {
+		before, separators = beforeParameter, "&"
+		dsn = urlPassword.ReplaceAllString(dsn, "$1@")
+	}
+	end := 0 // of the last password that is in its place; it can contain any text
+	for _, at := range passwordSetting.FindAllStringIndex(dsn, -1) {
+		if at[0] < end {
+			continue
+		}
+		if !before.MatchString(dsn[:at[0]]) {
+			return true
+		}
+		end = len(dsn)
+		if i := strings.IndexAny(dsn[at[1]:], separators); i >= 0 {
+			end = at[1] + i
+		}
+	}
+	return false
 }
 
 func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {

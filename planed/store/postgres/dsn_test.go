@@ -12,15 +12,24 @@ const someDSN = "postgres://fleet:S3kret@127.0.0.1:1/fleet"
 
 // dsnFiles maps the content of a DSN file to a part of the expected error.
 var dsnFiles = map[string]string{
-	"\ufeff# the plane\r\n" + someDSN + "\r\n":   "<nil>",
-	"host=127.0.0.1 user=fleet password=S3kret":  "<nil>",
-	"host=127.0.0.1 user= password=S3kret":       "has no value",
-	"DATABASE_URL=" + someDSN:                    "a variable name",
-	"url = " + someDSN:                           "a variable name",
-	`"` + someDSN + `"`:                          "without quotes",
-	someDSN + "?sslmode=verify":                  "sslmode must be",
-	"postgres://fleet:S3kret%zz@127.0.0.1/fleet": "percent-encoded",
-	"# nothing\n":                                "not valid",
+	"\ufeff# the plane\r\n" + someDSN + "\r\n":      "<nil>",
+	"host=127.0.0.1 user=fleet password=S3kret":     "<nil>",
+	"host=127.0.0.1 user= password=S3kret":          "has no value",
+	"host=127.0.0.1 user=fleet,password=S3kret":     "wrong separator",
+	"host=127.0.0.1;Password=S3kret":                "wrong separator",
+	"sslrootcert=/ca.pem&password=S3kret":           "wrong separator",
+	"postgres://127.0.0.1/fleet&password=S3kret":    "wrong separator",
+	"postgres://127.0.0.1/fleet password=S3kret":    "wrong separator",
+	"postgres://127.0.0.1/f?user=a,password=S3kret": "wrong separator",
+	"postgres://127.0.0.1/f?user=a&password=S3kret": "<nil>",
+	"postgres://fleet:mypwd=S3kret@127.0.0.1/fleet": "<nil>",
+	"host=127.0.0.1 password=my,password=S3kret":    "<nil>",
+	"DATABASE_URL=" + someDSN:                       "a variable name",
+	"url = " + someDSN:                              "a variable name",
+	`"` + someDSN + `"`:                             "without quotes",
+	someDSN + "?sslmode=verify":                     "sslmode must be",
+	"postgres://fleet:S3kret%zz@127.0.0.1/fleet":    "percent-encoded",
+	"# nothing\n": "not valid",
 }
 
 func TestReadDSNExplainsMistakesWithoutPassword(t *testing.T) {
