@@ -3,6 +3,7 @@ package agentcmd
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/reach"
@@ -23,6 +24,7 @@ type rshOptions struct {
 	sshOptions  []string
 	checkOnly   bool
 	sshAgent    sshAgentFlag
+	noSSHAgent  bool
 	workspace   workspaceFlag
 }
 
@@ -33,9 +35,10 @@ func rshCommand(via reach.Reach) *command.Command {
 		command.Bool(&opts.noInput, "n", "do not read standard input"),
 		command.Bool(&opts.terminal, "t", "run the command in a terminal"),
 		command.Bool(&opts.noTerminal, "T", "never use a terminal"),
-		command.Strings(&opts.sshOptions, "o", "`OPTION` of ssh; only User and SendEnv have an effect"),
+		command.Strings(&opts.sshOptions, "o", "`OPTION` of ssh; only User, SendEnv and ForwardAgent=no have an effect"),
 		command.Bool(&opts.checkOnly, "G", "only check the arguments; git uses this flag to recognize ssh"),
 		opts.sshAgent.flag(),
+		command.Bool(&opts.noSSHAgent, "a", "do not forward your ssh-agent"),
 		opts.workspace.flagWithUsage("run in `WORKSPACE`"),
 	}
 	for _, ignored := range []string{"4", "6", "C", "q", "x"} {
@@ -89,7 +92,29 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 	}
 	defer agent.Close()
 	ctx = showPrepare(ctx, c, agent.One, request.Workspace)
-	return newRemoteCommand(agent, request, opts.sshAgent).run(ctx)
+	return newRemoteCommand(agent, request, opts.forwarding()).run(ctx)
+}
+
+// forwarding returns the choice of -A, unless another argument turns forwarding off.
+func (opts rshOptions) forwarding() sshAgentFlag {
+	if opts.noSSHAgent || slices.ContainsFunc(opts.sshOptions, withholdsSSHAgent) {
+		return sshAgentFlag{set: true}
+	}
+	return opts.sshAgent
+}
+
+// withholdsSSHAgent reports whether an option of ssh means that the machine must not get the ssh-agent.
+func withholdsSSHAgent(option string) bool {
+	switch strings.ToLower(strings.Join(optionWords(option), " ")) {
+	case "forwardagent no", "forwardagent false", "identityagent none":
+		return true
+	}
+	return false
+}
+
+// optionWords splits a value of -o into the keyword and its arguments.
+func optionWords(option string) []string {
+	return strings.FieldsFunc(option, func(r rune) bool { return strings.ContainsRune("= \t\"'", r) })
 }
 
 // checkRshMachine checks that the word is the machine's full name or ID, and that each user is its account.
@@ -121,7 +146,7 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 		users = append(users, opts.user)
 	}
 	for _, option := range opts.sshOptions {
-		words := strings.FieldsFunc(option, func(r rune) bool { return strings.ContainsRune("= \t\"", r) })
+		words := optionWords(option)
 		switch {
 		case len(words) > 1 && strings.EqualFold(words[0], "User"):
 			users = append(users, strings.Join(words[1:], " "))
@@ -131,7 +156,7 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 					req.Env[name] = value
 				}
 			}
-		case operator.GlobalsOf(c).Verbose:
+		case operator.GlobalsOf(c).Verbose && !withholdsSSHAgent(option):
 			c.Notef("ignored: -o %s", option)
 		}
 	}
