@@ -59,9 +59,9 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	switch req.Reason {
-	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart:
+	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonUninstall:
 	default:
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update or restart")
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
 	return s.answerStatus(w, s.Agent.Stop(req.Reason))
 }

@@ -22,6 +22,8 @@ type Agent interface {
 	// Probe makes agentd run its readiness probes now, and returns the updated status.
 	Probe(ctx context.Context) (*wire.AgentStatus, error)
 	Restart(ctx context.Context, reason string) error
+	// Announce tells agentd why the service manager is about to stop it.
+	Announce(ctx context.Context, reason string) error
 	// Update makes agentd restart as the version with the given content hash. That version becomes current
 	// once it completes a check. The error code is CodeNotFound if agentd is too old for this call, and
 	// CodeDeferred if running sessions prevent the update.

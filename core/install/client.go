@@ -32,8 +32,13 @@ func (a agentOf) Sessions(ctx context.Context) (*wire.Sessions, error) { return 
 
 func (a agentOf) Probe(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
 
+func (a agentOf) Announce(ctx context.Context, reason string) error {
+	_, err := a.c.Stop(ctx, reason)
+	return err
+}
+
 func (a agentOf) Restart(ctx context.Context, reason string) error {
-	if _, err := a.c.Stop(ctx, reason); err != nil {
+	if err := a.Announce(ctx, reason); err != nil {
 		return err
 	}
 	_, err := a.c.Restart(ctx)

@@ -199,6 +199,9 @@ func (l Local) uninstall(ctx context.Context, p *progress, acceptLostWork bool) 
 	if err := l.mayUninstall(ctx, p, inst, acceptLostWork); err != nil {
 		return err
 	}
+	// An agent that does not answer is removed all the same. The plane then cannot tell this from a shutdown, and
+	// `fleet uninstall --or-order` keeps the machine's record.
+	inst.statusThen(ctx, func(a Agent) error { return a.Announce(ctx, wire.ReasonUninstall) })
 	if err := p.step(ctx, "service", inst.unregister); err != nil {
 		return err
 	}

@@ -149,8 +149,8 @@ type TokenMinted struct {
 }
 
 // StopRequest is the body of POST /v1/stop. With ReasonPerson, agentd creates the latch file, so that it stays
-// stopped, and exits. With ReasonUpdate or ReasonRestart, agentd only records the reason, and reports it later
-// when the service manager stops the process.
+// stopped, and exits. With ReasonUpdate, ReasonRestart or ReasonUninstall, agentd only records the reason, and reports it
+// later when the service manager stops the process.
 type StopRequest struct {
 	Reason string `json:"reason"`
 }

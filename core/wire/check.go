@@ -118,12 +118,13 @@ const (
 
 // Values of Lifecycle.Reason: why agentd stops (R11).
 const (
-	ReasonPerson  = "person"  // a person stopped the agent
-	ReasonUpdate  = "update"  // an update or a rollback starts another version
-	ReasonRestart = "restart" // the same version starts again
-	ReasonHandoff = "handoff" // agentd restarts into a different version, for example after a failed update
-	ReasonSignal  = "signal"  // a shutdown, a reboot, a logout or another process ended the agent
-	ReasonRevoked = "revoked" // the plane reported that the machine was deleted
+	ReasonPerson    = "person"    // a person stopped the agent
+	ReasonUpdate    = "update"    // an update or a rollback starts another version
+	ReasonRestart   = "restart"   // the same version starts again
+	ReasonHandoff   = "handoff"   // agentd restarts into a different version, for example after a failed update
+	ReasonSignal    = "signal"    // a shutdown, a reboot, a logout or another process ended the agent
+	ReasonUninstall = "uninstall" // agentd uninstall removes the agent; an older plane stores ReasonSignal instead
+	ReasonRevoked   = "revoked"   // the plane reported that the machine was deleted
 )
 
 // CheckBody is the body of POST /v1/check. It is informational: the plane never uses it to authenticate or

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/wire"
 )
 
 // console is an account on a host at which a person types, without SSH.
@@ -164,6 +165,9 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 
 	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 0, "--alone")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
+	if reason := w.show("box").Lifecycle.Reason; reason == nil || *reason != wire.ReasonUninstall {
+		t.Error("the plane cannot tell the uninstall from a shutdown:", w.must("fleet", "show", "box"))
+	}
 	w.nothing(h, "dana", "ls -d ~/.local/share/fleet-agent ~/.config/systemd/user/fleet* /run/user/*/fleet* /tmp/fleet-* 2>/dev/null; ps -u dana -o comm= | grep -e agentd -e fleet")
 
 	// A system service can be uninstalled at the console. If a workspace exists, this needs --accept-lost-work.

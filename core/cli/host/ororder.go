@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -66,7 +67,7 @@ type chore struct {
 	load    func(agents map[string]wire.MachineAgent) error   // runs before all other functions
 	preview func(fanout.Machine) (string, []wire.FieldChange) // says what a dry run would do
 	confirm func(context.Context, []fanout.Machine) error     // runs before the first change
-	after   func(ctx context.Context, o *orderer, ordered []follow.Member)
+	after   func(ctx context.Context, o *orderer, ordered []follow.Member) error
 }
 
 // choreOrder is the order for one machine.
@@ -243,7 +244,7 @@ func (r *choreRun) carryOut(ctx context.Context, machines []fanout.Machine) erro
 	slices.SortStableFunc(members, func(a, b follow.Member) int { return strings.Compare(a.Name, b.Name) })
 	err := r.orderer.follow(ctx, batch, members, r.sel.Many(), false)
 	if r.after != nil && ctx.Err() == nil {
-		r.after(ctx, r.orderer, ordered)
+		err = cmp.Or(err, r.after(ctx, r.orderer, ordered))
 	}
 	return err
 }

@@ -1,12 +1,14 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -20,13 +22,15 @@ func (opts *uninstallOptions) order(wire.MachineAgent) (choreOrder, error) {
 	return agentdOrder("uninstall"), nil
 }
 
-// deleteUninstalled deletes the records of the machines that their orders have uninstalled, and names the others. A
-// machine removes its agent only after its order has ended, and that can fail. fleet therefore also waits until the
-// agent has stopped, because a deleted machine could not be reached again.
-func deleteUninstalled(ctx context.Context, o *orderer, ordered []follow.Member) {
+// deleteUninstalled deletes the records of the machines that their orders have uninstalled. It fails if a record stays
+// although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
+// fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
+// reached again.
+func deleteUninstalled(ctx context.Context, o *orderer, ordered []follow.Member) error {
 	c := o.env.call
 	end := time.Now().Add(removedWithin)
 	var left []string
+	var failure error
 	for _, m := range ordered {
 		if m.Err != nil {
 			continue
@@ -35,12 +39,14 @@ func deleteUninstalled(ctx context.Context, o *orderer, ordered []follow.Member)
 		if err == nil && order.Failed() {
 			continue
 		}
-		if err != nil || order.State != wire.OrderDone || !awaitStop(ctx, o, m.ID, end) {
+		if err != nil || order.State != wire.OrderDone || !awaitUninstall(ctx, o.Client, m.ID, end) {
 			left = append(left, m.Label())
 			continue
 		}
 		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
-			c.Notef("%s: the agent has stopped, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
+			c.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
+			f := fault.Of(err)
+			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
 		if _, err := o.Plane.RemoveLink(ctx, m.ID); err != nil {
@@ -49,15 +55,19 @@ func deleteUninstalled(ctx context.Context, o *orderer, ordered []follow.Member)
 		c.Notef("%s: deleted at the plane", m.Label())
 	}
 	if len(left) > 0 {
-		c.Notef("not deleted at the plane: %s; run fleet delete when they have stopped", view.Names(left))
+		c.Notef("not deleted at the plane: %s", view.Names(left))
+		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "not every agent has confirmed that it is uninstalled").
+			WithHint("run fleet delete when you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}
+	return failure
 }
 
-func awaitStop(ctx context.Context, o *orderer, id string, end time.Time) bool {
+// awaitUninstall waits until the agent has stopped, and reports whether an uninstall was the reason.
+func awaitUninstall(ctx context.Context, client *planeclient.Client, id string, end time.Time) bool {
 	for {
-		m, err := o.Client.Machine(ctx, id)
+		m, err := client.Machine(ctx, id)
 		if err == nil && m.Lifecycle.State == wire.LifecycleStopped {
-			return true
+			return m.Lifecycle.Reason != nil && *m.Lifecycle.Reason == wire.ReasonUninstall
 		}
 		if time.Now().After(end) || !pause(ctx, 500*time.Millisecond) {
 			return false
