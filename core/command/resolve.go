@@ -190,22 +190,8 @@ func (a *App) line(parts ...[]string) string {
 	return a.Name + " " + Quote(slices.Concat(parts...)...)
 }
 
-// plain reports whether a character needs no quoting in a shell.
-func plain(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
-}
-
-// Quote joins words into a command line for a POSIX shell. It quotes only the words that need quotes, and
-// replaces control characters.
-func Quote(words ...string) string {
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		if quoted[i] = printable.Line(word); word == "" || strings.TrimFunc(word, plain) != "" {
-			quoted[i] = "'" + strings.ReplaceAll(quoted[i], "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
-}
+// Quote joins words into a command line for a POSIX shell, as printable.Shell does.
+func Quote(words ...string) string { return printable.Shell(words...) }
 
 // verb checks whether the first argument names a subcommand (a verb). If so, it switches inv to that
 // subcommand and returns args without the name. Flags before the name then apply to the subcommand.

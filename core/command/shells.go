@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/printable"
 )
 
 // All programs share these completion scripts. The placeholder PROGRAM is replaced with the program's name.
@@ -121,7 +122,7 @@ func bashLine(candidate, kept string, quote byte) string {
 	}
 	var b strings.Builder
 	for _, r := range rest {
-		if r < utf8.RuneSelf && !plain(r) {
+		if r < utf8.RuneSelf && !printable.PlainInShell(r) {
 			b.WriteByte('\\')
 		}
 		b.WriteRune(r)

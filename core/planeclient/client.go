@@ -35,6 +35,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/secret"
@@ -352,7 +353,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 	case http.StatusUnauthorized:
 		e.Code, e.Exit = wire.CodeLoginRequired, fault.NeedPerson
 		e.Msg = "the plane " + c.url + " does not accept this session or token: it is unknown or has expired"
-		e.Hint = "fleet login " + c.url
+		e.Hint = "fleet login " + printable.Shell(c.url)
 		if c.auto {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"

@@ -41,6 +41,11 @@ func (c *Client) UnlockPersonSince(ctx context.Context, name string, since time.
 	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/unlock-since", wire.UnlockRequest{Since: wire.Time{Time: since}, Keep: keep})
 }
 
+// SetRole gives a person another role.
+func (c *Client) SetRole(ctx context.Context, name, role string) (wire.PersonChanged, error) {
+	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/role", wire.RoleRequest{Role: role})
+}
+
 // RemovePerson removes a person, or an invitation that nobody has used yet.
 func (c *Client) RemovePerson(ctx context.Context, name string) (wire.PersonChanged, error) {
 	return askChange[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)

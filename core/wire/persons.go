@@ -1,5 +1,7 @@
 package wire
 
+import "slices"
+
 // PathPersons lists persons (GET) and invites one (POST).
 const PathPersons = "/v1/persons"
 
@@ -10,11 +12,21 @@ const (
 	SchemaPersonChanged = "fleet.person-changed/v1"
 )
 
-// The roles that a person can have.
+// The roles that a person can have. A planed that does not know RoleOperator treats such a person as a member.
 const (
-	RoleOwner  = "owner"  // manages all machines, persons and automation tokens
-	RoleMember = "member" // sees all machines and manages their own
+	RoleOwner    = "owner"    // manages all machines, persons, automation tokens and rotations of the plane
+	RoleOperator = "operator" // manages all machines and sees all orders
+	RoleMember   = "member"   // sees all machines and manages their own
 )
+
+// roles is sorted by rights. Each role has all rights of those before it.
+var roles = []string{RoleMember, RoleOperator, RoleOwner}
+
+// IsRole reports whether a person can have the role.
+func IsRole(role string) bool { return slices.Contains(roles, role) }
+
+// Outranks reports whether a role has more rights than another one. An unknown role has the fewest.
+func Outranks(role, other string) bool { return slices.Index(roles, role) > slices.Index(roles, other) }
 
 // Person describes one person.
 type Person struct {
@@ -28,7 +40,7 @@ type Person struct {
 	LastLogin *Time       `json:"last_login"`
 	Keys      []PersonKey `json:"keys"`
 	Sessions  int         `json:"sessions"` // open login sessions
-	Tokens    []string    `json:"tokens"`   // names of the person's automation tokens; a member sees only their own
+	Tokens    []string    `json:"tokens"`   // names of the person's automation tokens; only owners see those of others
 	Machines  *int        `json:"machines"` // how many machines the person owns; null in lists
 }
 
@@ -77,6 +89,11 @@ type KeyRequest struct {
 	PublicKey string `json:"public_key"` // in the format of authorized_keys
 }
 
+// RoleRequest is the body of POST /v1/persons/{name}/role.
+type RoleRequest struct {
+	Role string `json:"role"`
+}
+
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes
 // any of their keys that were added since the given time.
 type UnlockRequest struct {
@@ -89,6 +106,7 @@ const (
 	PersonLocked     = "locked"
 	PersonUnlocked   = "unlocked"
 	PersonRemoved    = "removed"
+	PersonRoleSet    = "role_set"
 	PersonKeyAdded   = "key_added"
 	PersonKeyRemoved = "key_removed"
 )

@@ -163,7 +163,7 @@ func (c *call) ctx() context.Context { return c.r.Context() }
 
 // by returns the caller's identity, for passing to the store.
 func (c *call) by() machine.By {
-	return machine.By{Actor: c.who.Kind + ":" + c.who.Name, Person: c.who.Person, Owner: c.who.Role == wire.RoleOwner, Session: c.with}
+	return c.who.By(c.with)
 }
 
 // pooledBody is the maximum size of a buffer that is kept for reuse, in bytes.

@@ -187,6 +187,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"GET /v1/persons/{name}":                       persons,
 		"DELETE /v1/persons/{name}":                    {"owner"},
 		"POST /v1/persons/{name}/lock":                 {"owner"},
+		"POST /v1/persons/{name}/role":                 {"owner"},
 		"POST /v1/persons/{name}/unlock":               {"owner"},
 		"POST /v1/persons/{name}/unlock-since":         {"owner"},
 		"POST /v1/persons/{name}/keys":                 {"owner"}, // the key is for another person
@@ -225,7 +226,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		base := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 		for kind := range base.creds {
 			w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-			path := strings.NewReplacer("{id}", w.id, "{machine}", w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
+			path := strings.NewReplacer("rotations/{kind}", "rotations/gate", "{id}", w.id, "{machine}", w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
 			want := false

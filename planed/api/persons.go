@@ -109,11 +109,26 @@ func (a *API) unlockSince(c *call, req wire.UnlockRequest) error {
 	return a.changePerson(c, store.PersonChange{Unlock: true, Since: req.Since.Time, Keep: req.Keep}, wire.PersonUnlocked)
 }
 
+func checkRole(role string) error {
+	if !wire.IsRole(role) {
+		return bad("role must be owner, operator or member, not %.64q", role)
+	}
+	return nil
+}
+
+// setRole handles POST /v1/persons/{name}/role.
+func (a *API) setRole(c *call, req wire.RoleRequest) error {
+	if err := checkRole(req.Role); err != nil {
+		return err
+	}
+	return a.changePerson(c, store.PersonChange{Role: req.Role}, wire.PersonRoleSet)
+}
+
 func (a *API) removePerson(c *call) error {
 	return a.changePerson(c, store.PersonChange{Remove: true}, wire.PersonRemoved)
 }
 
-// addKey handles POST /v1/persons/{name}/keys. An owner can add a key to any person. A member can add
+// addKey handles POST /v1/persons/{name}/keys. An owner can add a key to any person. Others can add
 // keys only to themselves.
 func (a *API) addKey(c *call, req wire.KeyRequest) error {
 	key, err := login.ParseKey(req.PublicKey)

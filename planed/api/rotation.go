@@ -50,7 +50,7 @@ func (a *API) rotation(c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.who.Role == wire.RoleOwner && a.Place != nil && e.Kind == wire.MaterialURL && a.Place.Heard(c.r.Host) {
+	if c.steers(e.Kind) && a.Place != nil && e.Kind == wire.MaterialURL && a.Place.Heard(c.r.Host) {
 		e.Kick()
 	}
 	s, err := a.Store.RotationState(c.ctx(), e.Kind)
@@ -60,9 +60,15 @@ func (a *API) rotation(c *call) error {
 	return c.answerOr(a.rotationView(c.ctx(), e, s))
 }
 
-// steer handles POST /v1/rotations/{kind}. Only owners and their tokens can use it.
+// steers reports whether the caller may start, advance or abort a rotation. Only owners may, and their tokens only for
+// the gate token. A machine that misses a new URL or root can be lost, so that decision needs a person.
+func (c *call) steers(kind string) bool {
+	return c.who.Role == wire.RoleOwner && (c.who.Kind == "person" || kind == wire.MaterialGate)
+}
+
+// steer handles POST /v1/rotations/{kind}.
 func (a *API) steer(c *call) error {
-	if c.who.Role != wire.RoleOwner {
+	if !c.steers(c.r.PathValue("kind")) {
 		return errForbidden
 	}
 	e, err := a.engine(c)

@@ -123,7 +123,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	case person == c.who.Person: // the key is the caller's, and steer has already checked that the caller is an owner
 		return &signing, nil
 	}
-	// The key must belong to an owner. Otherwise, a member who has stolen the session of an
+	// The key must belong to an owner. Otherwise, another person who has stolen the session of an
 	// owner could change the URL or the trust roots.
 	all, _, err := a.Store.Persons(c.ctx(), a.Now())
 	if err == nil && !slices.ContainsFunc(all, func(p store.PersonInfo) bool { return p.Name == person && p.Role == wire.RoleOwner }) {

@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 
+	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
@@ -91,16 +92,16 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 // unvouched turns an error from package vouch into a response. Released versions of fleet cannot sign changes, so the
 // hint suggests a new login: the signature of a recent login is accepted instead.
 func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
-	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + a.url()}
+	d := wire.ErrorDetail{Code: wire.CodeSignatureRequired, Message: err.Error(), Hint: "fleet login " + printable.Shell(a.url())}
 	young := (*vouch.YoungError)(nil)
 	switch {
 	case errors.Is(err, vouch.ErrUnsigned):
 	case errors.Is(err, vouch.ErrUntouched):
 		d.Code = wire.CodeTouchRequired
-		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " + a.url() + " --key ~/.ssh/id_ed25519_sk.pub"
+		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " + printable.Shell(a.url()) + " --key ~/.ssh/id_ed25519_sk.pub"
 	case errors.As(err, &young):
 		d.Code = wire.CodeForbidden // not CodeSignatureRequired, because another signature by this key would not help
-		d.Hint = "log in with an older key: fleet login " + a.url() + " --key FILE"
+		d.Hint = "log in with an older key: fleet login " + printable.Shell(a.url()) + " --key FILE"
 	default:
 		return d, false
 	}

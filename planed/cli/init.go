@@ -67,7 +67,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 	if dir == serviceDir {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
-	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", url, made.Plane.CAPin, command.Quote(made.Invitation))
+	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))
 	return nil
 }
 

@@ -184,9 +184,10 @@ type Deleted struct {
 // By identifies who requests a change. It comes from the authenticated identity and
 // never from the content of a request.
 type By struct {
-	Actor  string // as in the audit log: person:dana, token:ci
-	Person string // the person, or the owner of the token
-	Owner  bool   // the person has the "owner" role
+	Actor    string // as in the audit log: person:dana, token:ci
+	Person   string // the person, or the owner of the token
+	Owner    bool   // the person has the "owner" role
+	Operator bool   // the person has the "operator" role
 	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
 	Joined time.Time
@@ -198,6 +199,10 @@ type By struct {
 	Proof vouch.Proof
 }
 
+// ManagesAll reports whether the person manages all machines and sees all orders. It gives no right over persons or
+// their tokens.
+func (by By) ManagesAll() bool { return by.Owner || by.Operator }
+
 // Errors returned by Row's methods.
 var (
 	ErrNotYours       = errors.New("the machine belongs to another person")
@@ -206,7 +211,7 @@ var (
 )
 
 func (r *Row) manages(by By) error {
-	if by.Owner || by.Person != "" && by.Person == r.Owner {
+	if by.ManagesAll() || by.Person != "" && by.Person == r.Owner {
 		return nil
 	}
 	return ErrNotYours

@@ -81,7 +81,7 @@ func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
 func (b *Batch) SubmittedBy(by machine.By) bool { return isPerson(by, b.Submitter, b.NamedAt) }
 
 // SeesAll reports whether a person is allowed to see every order of the batch.
-func (b *Batch) SeesAll(by machine.By) bool { return by.Owner || b.SubmittedBy(by) }
+func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.SubmittedBy(by) }
 
 // Small reports whether the batch's machines are invited to ask again soon.
 func (b *Batch) Small() bool { return b.Size <= SmallBatch }

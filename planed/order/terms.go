@@ -95,7 +95,7 @@ func (o *Order) SubmittedBy(by machine.By) bool {
 
 // Sees reports whether a person is allowed to see the order, and to cancel it.
 func (o *Order) Sees(by machine.By) bool {
-	return by.Owner || o.SubmittedBy(by) || isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
+	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
 }
 
 // Signs says whether the two persons who want the same order ID have a key among the machine's signers.

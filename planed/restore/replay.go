@@ -75,8 +75,8 @@ func (p *replay) fate(id string) *fate {
 	return f
 }
 
-// apply replays an audit entry if it records a deletion, removal, lock, unlock or transfer. It also tracks what
-// has happened to each machine since the backup.
+// apply replays an audit entry if it records a deletion, removal, lock, unlock, lowered role or transfer. It also
+// tracks what has happened to each machine since the backup.
 func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	by := machine.By{Actor: e.Actor, Owner: true}
 	kind, name, _ := strings.Cut(e.Subject, ":")
@@ -142,6 +142,11 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		change.Unlock = true
 	case "person.remove":
 		change.Remove, list, p.removed[name] = true, &p.out.Removed, true
+	case "person.role":
+		if !wire.IsRole(e.Detail["role"]) || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
+			return nil
+		}
+		change.Role = e.Detail["role"]
 	case "person.key_remove":
 		word = e.Detail["key"]
 		change.RemoveKey, list = word, &p.out.Keys
@@ -164,7 +169,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		return nil
 	case err == nil && list != nil:
 		*list = append(*list, word)
-	case err == nil:
+	case err == nil && change.Unlock:
 		p.out.Locked = slices.DeleteFunc(p.out.Locked, func(s string) bool { return s == name }) // the person was unlocked again
 	}
 	return ignore(ignore(err, store.ErrNoPerson), store.ErrNotFound)

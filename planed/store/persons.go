@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 )
 
@@ -85,7 +87,7 @@ type Invited struct {
 }
 
 // PersonChange is an owner's change to a person, or a person's change to their own
-// keys. Exactly one of Lock, Unlock, Remove, AddKey and RemoveKey is set.
+// keys. Exactly one of Lock, Unlock, Remove, Role, AddKey and RemoveKey is set.
 type PersonChange struct {
 	By   machine.By
 	At   time.Time
@@ -96,6 +98,7 @@ type PersonChange struct {
 	Since     time.Time // for Unlock: if set, also remove the keys and tokens added since this time
 	Keep      []string  // for Unlock: fingerprints of keys to exempt from that removal
 	Remove    bool
+	Role      string // the new role
 	AddKey    *Key
 	RemoveKey string // a fingerprint
 }
@@ -123,4 +126,12 @@ type Persons interface {
 	// ChangePerson applies a change. It changes nothing if it returns ErrNoPerson, machine.ErrNotYours, an
 	// error from package vouch or one of the errors above.
 	ChangePerson(ctx context.Context, c PersonChange) (PersonChanged, error)
+}
+
+// By returns the principal as the author of a change. The session is the digest of its login session or token.
+func (p Principal) By(session secret.Digest) machine.By {
+	return machine.By{
+		Actor: p.Kind + ":" + p.Name, Person: p.Person, Session: session,
+		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator,
+	}
 }

@@ -6,7 +6,7 @@
 // to create a right that outlives the session or is stronger than it. These changes therefore must be signed
 // with one of the caller's keys:
 //
-//   - adding and removing keys, and inviting, locking, unlocking and removing persons
+//   - adding and removing keys, inviting, locking, unlocking and removing persons, and changing their roles
 //   - creating and deleting automation tokens
 //   - transferring a machine
 //
@@ -15,8 +15,8 @@
 //
 // Other changes need only the session:
 //
-//   - Admitting and approving machines gives nobody access to an existing machine. An
-//     operator who wants stricter checks can use planed serve --require-touch.
+//   - Admitting and approving machines gives nobody access to an existing machine. For
+//     stricter checks, there is planed serve --require-touch.
 //   - Renaming, labeling, rotating and deleting machines give nobody a right.
 //   - A browser session can only approve and deny machines. It ends with the login session
 //     that opened it.

@@ -229,7 +229,7 @@ type visitor struct {
 }
 
 func (v visitor) by() machine.By {
-	return machine.By{Actor: "person:" + v.Person, Person: v.Person, Owner: v.Role == wire.RoleOwner, Session: v.session}
+	return v.Principal.By(v.session)
 }
 
 // visitor returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given

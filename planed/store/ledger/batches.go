@@ -95,7 +95,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 // findBatches returns the batches that match the filter and may have an order that the person sees, newest first.
 func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.Batch, err error) {
 	var hint []byte
-	if !by.Owner {
+	if !by.ManagesAll() {
 		hint = mustJSON(by.Person)
 	}
 	consider := func(k, v []byte) error {

@@ -80,7 +80,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 			if !e.exists {
 				person = personRecord{Role: inv.Role, CreatedAt: l.At.UTC()}
 				event("person.create", map[string]string{"role": inv.Role, "invited_by": inv.By})
-			} else if person.Role != wire.RoleOwner && inv.Role == wire.RoleOwner {
+			} else if wire.Outranks(inv.Role, person.Role) {
 				person.Role = inv.Role
 				event("person.role", map[string]string{"role": inv.Role, "invited_by": inv.By})
 			}

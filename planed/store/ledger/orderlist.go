@@ -94,7 +94,7 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 		q.next = binary.BigEndian.Uint64(k)
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
-		if v == nil || !bytes.Contains(v, []byte(q.ID)) || !q.by.Owner && !bytes.Contains(v, own) ||
+		if v == nil || !bytes.Contains(v, []byte(q.ID)) || !q.by.ManagesAll() && !bytes.Contains(v, own) ||
 			q.Failed && bytes.Contains(v, []byte(`"exit":0`)) {
 			return nil
 		}

@@ -146,6 +146,8 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 		return err
 	case c.Remove:
 		return s.removePerson(t, c, out)
+	case c.Role != "":
+		return s.setRole(t, c, p, out)
 	case c.AddKey != nil:
 		return s.addKey(t, c)
 	case c.RemoveKey != "":
@@ -187,8 +189,10 @@ func (t *tx) guarded(without string, keys ...string) error {
 }
 
 func (s *Ledger) lock(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
-	if p.locked() {
-		return nil
+	if p.locked() { // machines may still trust the keys, and a repeated lock must name them too
+		keys, err := keysOf(t.Tx, c.Name)
+		out.Distrusted = fingerprints(keys)
+		return err
 	}
 	if err := t.guarded(c.Name); err != nil {
 		return err
@@ -358,7 +362,8 @@ func (s *Ledger) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged)
 // or removed, or when a key is removed.
 type endings struct {
 	sessions, tokens, invitations []string
-	names                         []string // names of the tokens
+	names                         []string          // names of the tokens
+	detail                        map[string]string // further details for the audit log
 }
 
 func (e *endings) changed() store.PersonChanged {
@@ -400,6 +405,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 // end deletes the sessions, tokens and invitations in e, and records this in the audit log.
 func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) error {
 	detail := map[string]string{}
+	maps.Copy(detail, e.detail)
 	if c.RemoveKey != "" {
 		detail["key"] = c.RemoveKey
 	}

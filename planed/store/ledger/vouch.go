@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -93,18 +94,17 @@ func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
 // has none yet can add one by signing with an ordinary key.
 func (t *tx) vouchedFor(c store.PersonChange) error {
 	p := c.By.Proof
-	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name {
+	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name && isSecurityKey(*c.AddKey) {
 		held, err := keysOf(t.Tx, c.Name)
 		if err != nil {
 			return err
 		}
-		p.NeedsTouch = false
-		for _, k := range held {
-			p.NeedsTouch = p.NeedsTouch || strings.HasPrefix(k.Key, "sk-") && !c.At.Before(k.VouchesAt)
-		}
+		p.NeedsTouch = slices.ContainsFunc(held, isSecurityKey)
 	}
 	return t.vouched(c.By.Session, p, c.At)
 }
+
+func isSecurityKey(k store.Key) bool { return strings.HasPrefix(k.Key, "sk-") }
 
 // touched returns an error if the key that signed an admission may no longer vouch for changes. It accepts an
 // unsigned admission, because the API layer decides whether a signature is required.

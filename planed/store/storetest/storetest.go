@@ -99,6 +99,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 	}
 	t.Run("Batches", func(t *testing.T) { runBatches(t, fresh) })
 	t.Run("ChangesOfRightsNeedKey", func(t *testing.T) { changesNeedAKey(t, fresh) })
+	t.Run("Roles", func(t *testing.T) { runRoles(t, fresh) })
 	t.Run("StoreMatchesModel", func(t *testing.T) { model(t, fresh) })
 }
 

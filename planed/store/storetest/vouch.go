@@ -34,6 +34,7 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 	return map[string]error{
 		"add a key":       person("dana", store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:" + name, Key: "ssh-ed25519 AAAA"}}),
 		"remove a key":    person("dana", store.PersonChange{RemoveKey: "SHA256:spare"}),
+		"change a role":   person("eli", store.PersonChange{Role: wire.RoleOperator}),
 		"lock a person":   person("mo", store.PersonChange{Lock: true}),
 		"unlock a person": person("mo", store.PersonChange{Unlock: true}),
 		"remove a person": person("ola", store.PersonChange{Remove: true}),
@@ -66,6 +67,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			dana := join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 			join(t, s, "mo", wire.RoleMember, "SHA256:m")
 			join(t, s, "ola", wire.RoleMember, "SHA256:o")
+			join(t, s, "eli", wire.RoleMember, "SHA256:e")
 			if _, err := s.ChangePerson(t.Context(), store.PersonChange{By: Owner, At: Base, Name: "dana", AddKey: &store.Key{Fingerprint: "SHA256:spare", Key: "sk-ssh-ed25519@openssh.com AAAA"}}); err != nil {
 				t.Fatal(err)
 			}
@@ -75,12 +77,8 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			by := Owner
 			by.Session, by.Proof = dana.Digest(), c.proof
 			for what, err := range rights(t, s, by, Base.Add(c.after)) {
-				want := c.want
-				if what == "add a key" && want == vouch.ErrUntouched {
-					want = nil // dana has no usable security key yet, so adding a key is exempt
-				}
-				if !errors.Is(err, want) {
-					t.Errorf("%s: %v, want %v", what, err, want)
+				if !errors.Is(err, c.want) {
+					t.Errorf("%s: %v, want %v", what, err, c.want)
 				}
 			}
 		})

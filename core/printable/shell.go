@@ -1,0 +1,21 @@
+package printable
+
+import "strings"
+
+// Shell joins words into a command line for a POSIX shell. It quotes only the words that need quotes, and replaces
+// control characters.
+func Shell(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = Line(word)
+		if word == "" || strings.TrimFunc(word, PlainInShell) != "" {
+			quoted[i] = "'" + strings.ReplaceAll(quoted[i], "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
+// PlainInShell reports whether a character needs no quoting in a shell.
+func PlainInShell(r rune) bool {
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("%+,-./:=@_", r)
+}

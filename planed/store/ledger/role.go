@@ -1,0 +1,38 @@
+package ledger
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+// setRole gives a person another role. Sessions and tokens store no role, so they have the new one with their next
+// request. Two things could still carry a higher role, and end with it: invitations to or from the person, and login
+// sessions, whose running requests were authenticated before the change.
+func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
+	if p.Role == wire.RoleOwner && c.Role != wire.RoleOwner {
+		if err := t.guarded(c.Name); err != nil {
+			return err
+		}
+	}
+	e := &endings{}
+	if c.Role != wire.RoleOwner { // an open invitation could raise the role, even if the role stays the same
+		all, err := t.endings(c.Name, "", true, time.Time{})
+		if err != nil {
+			return err
+		}
+		e.invitations = all.invitations
+		if wire.Outranks(p.Role, c.Role) {
+			e.sessions = all.sessions
+		}
+	}
+	if p.Role == c.Role && len(e.invitations) == 0 {
+		return nil
+	}
+	e.detail = map[string]string{"role": c.Role, "from": p.Role}
+	p.Role = c.Role
+	t.Put(Persons, []byte(c.Name), mustJSON(p))
+	*out = e.changed()
+	return s.end(t, c, e, "person.role")
+}

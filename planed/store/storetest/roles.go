@@ -1,0 +1,150 @@
+package storetest
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/vouch"
+)
+
+// runRoles runs each test on a store with the owner dana and the operator ola.
+func runRoles(t *testing.T, fresh func(*testing.T) Fixture) {
+	for name, test := range map[string]func(t *testing.T, s store.Store, dana, ola machine.By){
+		"OperatorManagesMachinesButNoPersons": operatorManagesMachines,
+		"InvitationOnlyRaisesRole":            invitationOnlyRaisesRole,
+		"LowerRoleAppliesAtOnce":              lowerRoleAppliesAtOnce,
+		"OnlyFirstSecurityKeyNeedsNoTouch":    onlyFirstSecurityKeyNeedsNoTouch,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := fresh(t).Open(t)
+			defer s.Close()
+			dana := authorOf(t, s, join(t, s, "dana", wire.RoleOwner, "SHA256:d"))
+			ola := authorOf(t, s, join(t, s, "ola", wire.RoleOperator, "SHA256:o"))
+			test(t, s, dana, ola)
+		})
+	}
+}
+
+func authorOf(t *testing.T, s store.Store, session secret.Text) machine.By {
+	t.Helper()
+	who, err := s.Principal(t.Context(), session.Digest(), Base)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return who.By(session.Digest())
+}
+
+func inviteAs(t *testing.T, s store.Store, by machine.By, person, role string) secret.Text {
+	t.Helper()
+	invitation := secret.New("fi_")
+	err := s.Invite(t.Context(), store.Invitation{Actor: by.Actor, Digest: invitation.Digest(), Person: person, Role: role, At: Base, ExpiresAt: Base.Add(time.Hour)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return invitation
+}
+
+func tokenOf(t *testing.T, s store.Store, by machine.By) secret.Text {
+	t.Helper()
+	token := secret.New("ft_")
+	err := s.CreateToken(t.Context(), store.Token{Name: "ci", Owner: by.Person, CreatedAt: Base, ExpiresAt: Base.Add(time.Hour)}, token.Digest(), by)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) {
+	ctx := t.Context()
+	box := newBox(t, s, dana)
+	submit(t, s, box, "nightly", dana, nil)
+	orders, _, err := s.Orders(ctx, store.OrderFilter{Limit: 10, Now: Base}, ola)
+	if err != nil || len(orders) != 1 {
+		t.Errorf("an operator sees %d orders of another person: %v", len(orders), err)
+	}
+	if _, err := s.Edit(ctx, box.ID, store.Change{By: ola, At: Base, Delete: true}); err != nil {
+		t.Error("an operator cannot delete another person's machine:", err)
+	}
+	tokenOf(t, s, dana)
+	if _, err := s.DeleteToken(ctx, "ci", ola, Base); err == nil {
+		t.Error("an operator has deleted an owner's token")
+	}
+	for _, c := range []store.PersonChange{
+		{Name: "dana", Lock: true},
+		{Name: "dana", AddKey: &store.Key{Fingerprint: "SHA256:x"}},
+		{Name: "ola", Role: wire.RoleOwner},
+	} {
+		c.By, c.At = ola, Base
+		if _, err := s.ChangePerson(ctx, c); !errors.Is(err, machine.ErrNotYours) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+	_, err = s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, Name: "dana", Role: wire.RoleOperator})
+	if !errors.Is(err, store.ErrLastOwner) {
+		t.Error("the last owner becomes an operator:", err)
+	}
+}
+
+func invitationOnlyRaisesRole(t *testing.T, s store.Store, dana, _ machine.By) {
+	for _, step := range []struct{ invited, want string }{
+		{wire.RoleMember, wire.RoleMember},
+		{wire.RoleOperator, wire.RoleOperator},
+		{wire.RoleMember, wire.RoleOperator},
+		{wire.RoleOwner, wire.RoleOwner},
+		{wire.RoleOperator, wire.RoleOwner},
+	} {
+		l, _ := login("SHA256:m", inviteAs(t, s, dana, "mo", step.invited), Base)
+		if p, err := s.Login(t.Context(), l); err != nil || p.Role != step.want {
+			t.Errorf("%+v: role %s, %v", step, p.Role, err)
+		}
+	}
+}
+
+func lowerRoleAppliesAtOnce(t *testing.T, s store.Store, dana, _ machine.By) {
+	ctx := t.Context()
+	mo := authorOf(t, s, join(t, s, "mo", wire.RoleOwner, "SHA256:m"))
+	token := tokenOf(t, s, mo)
+	toMo := inviteAs(t, s, dana, "mo", wire.RoleOwner)
+	fromMo := inviteAs(t, s, mo, "eve", wire.RoleOwner)
+
+	did, err := s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, Name: "mo", Role: wire.RoleOperator})
+	if err != nil || did.Sessions != 1 || did.Invitations != 2 {
+		t.Fatalf("%+v, %v", did, err)
+	}
+	if by := authorOf(t, s, token); by.Owner || !by.Operator {
+		t.Errorf("the token acts as %+v", by)
+	}
+	if _, err := s.ChangePerson(ctx, store.PersonChange{By: mo, At: Base, Name: "mo", Role: wire.RoleOwner}); !errors.Is(err, store.ErrSessionEnded) {
+		t.Error("a request that was authenticated before the change:", err)
+	}
+	l, _ := login("SHA256:m", toMo, Base)
+	if p, err := s.Login(ctx, l); err != nil || p.Role != wire.RoleOperator {
+		t.Errorf("login with an earlier invitation: role %s, %v", p.Role, err)
+	}
+	l, _ = login("SHA256:e", fromMo, Base)
+	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
+		t.Error("an invitation from the former owner:", err)
+	}
+}
+
+func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machine.By) {
+	dana.Proof = vouch.Proof{Key: "SHA256:d", NeedsTouch: true}
+	for _, step := range []struct {
+		key  store.Key
+		want error
+	}{
+		{store.Key{Fingerprint: "SHA256:ordinary", Key: "ssh-ed25519 AAAA"}, vouch.ErrUntouched},
+		{store.Key{Fingerprint: "SHA256:first", Key: "sk-ssh-ed25519@openssh.com AAAA"}, nil},
+		{store.Key{Fingerprint: "SHA256:second", Key: "sk-ssh-ed25519@openssh.com AAAA"}, vouch.ErrUntouched},
+	} {
+		_, err := s.ChangePerson(t.Context(), store.PersonChange{By: dana, At: Base, Name: "dana", AddKey: &step.key})
+		if !errors.Is(err, step.want) {
+			t.Errorf("%s: %v, want %v", step.key.Fingerprint, err, step.want)
+		}
+	}
+}
