@@ -396,7 +396,7 @@ func (e *enrolling) startService(ctx context.Context) error {
 	e.doc.Manager = reg.Manager
 	if reg.Stopped || latch.Stop(e.dirs).Present() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed, but not started, because a person stopped it").
-			WithHint("%s start", filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent))
+			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, place.CurrentLink, artifact.Agent)))
 	}
 	return e.firstCheck(ctx)
 }

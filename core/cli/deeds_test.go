@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
@@ -197,8 +199,46 @@ func TestLogoutWithoutPlaneRemovesSession(t *testing.T) {
 	if _, _, exit := p.run("whoami"); exit != fault.NeedPerson {
 		t.Error(exit)
 	}
-	if _, _, exit := p.run("logout"); exit != 0 {
-		t.Error(exit)
+	if _, _, exit := p.run("logout"); exit != fault.Unreachable {
+		t.Error("the session is still valid at the plane, but the exit code is", exit)
+	}
+}
+
+func TestLogoutFailsUntilPlaneHasEndedSession(t *testing.T) {
+	p := newFake(t)
+	p.refuse[wire.PathLogout] = 500
+	if _, errOut, exit := p.run("logout"); exit == 0 || !strings.Contains(errOut, "not at the plane") {
+		t.Error(exit, errOut)
+	}
+	delete(p.refuse, wire.PathLogout)
+	p.logsOutOnce()
+}
+
+func TestLogoutEndsSessionThatOthersCanRead(t *testing.T) {
+	p := newFake(t)
+	files, _ := filepath.Glob(filepath.Join(p.home, ".local/state/fleet/planes/*/session"))
+	if len(files) != 1 || os.Chmod(files[0], 0o644) != nil {
+		t.Fatal(files)
+	}
+	p.logsOutOnce()
+}
+
+func TestLogoutEndsEarlierSession(t *testing.T) {
+	p := newFake(t)
+	later := wire.LoginAnswer{Token: "fs_later", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+	if _, err := p.dirs().SaveLogin(t.Context(), p.URL, p.kept().RootsPEM(), "SHA256:abc", later); err != nil {
+		t.Fatal(err)
+	}
+	p.logsOutOnce()
+}
+
+// logsOutOnce checks that fleet logout ends the session that the plane knows, and then forgets it.
+func (p *fakePlane) logsOutOnce() {
+	p.t.Helper()
+	for range 2 {
+		if _, errOut, exit := p.run("logout"); exit != 0 || len(p.asked) != 1 {
+			p.t.Error(exit, errOut, p.asked)
+		}
 	}
 }
 
@@ -255,5 +295,38 @@ func TestImportWritesLinksOnce(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if links, _ := f.kept().Links(); len(links) != n || after.Mallocs-before.Mallocs > 200*n {
 		t.Errorf("%d links, %d allocations: %s", len(links), after.Mallocs-before.Mallocs, errOut)
+	}
+}
+
+func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
+	p := newFake(t)
+	link := operator.Link{Machine: idGone, Name: "web-1", Host: "web", DataDir: "/data"}
+	if err := p.kept().SaveLink(t.Context(), link); err != nil {
+		t.Fatal(err)
+	}
+	export, _, _ := p.run("host", "export")
+	file := filepath.Join(t.TempDir(), "links.json")
+	link.Machine = idWeb
+	if err := errors.Join(os.WriteFile(file, []byte(export), 0o600), p.kept().SaveLink(t.Context(), link)); err != nil {
+		t.Fatal(err)
+	}
+	_, errOut, exit := p.run("host", "import", file)
+	if links, _ := p.kept().Links(); exit != 0 || len(links) != 1 || links[0].Machine != idWeb || !strings.Contains(errOut, "is not imported") {
+		t.Error(exit, errOut, links)
+	}
+}
+
+func TestHintsCanBePasted(t *testing.T) {
+	p := newFake(t)
+	if _, errOut, _ := p.run("--plane", "https://[::1]:8443", "whoami"); !strings.Contains(errOut, "fleet login 'https://[::1]:8443'") {
+		t.Error(errOut)
+	}
+	p.home = filepath.Join(t.TempDir(), "$x")
+	state := filepath.Join(p.home, ".local/state/fleet")
+	if err := errors.Join(os.MkdirAll(state, 0o700), os.Chmod(state, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	if _, errOut, _ := p.run("whoami"); !strings.Contains(errOut, "chmod 700 '"+state+"'") {
+		t.Error(errOut)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/printable"
@@ -20,7 +21,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	if p, ok := op.env.Plane.(EnrollingPlane); ok {
 		if op.inst.found.credential { // the machine is already admitted, and looking up its record requires a login
 			return false, "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%s is already admitted, and you are not logged in", op.opts.Host).
-				WithHint("log in with fleet login %s, and then run this command again", op.env.PlaneURL)
+				WithHint("log in with fleet login %s, and then run this command again", command.Quote(op.env.PlaneURL))
 		}
 		facts := op.inst.facts
 		p.Introduce(wire.EnrollReport{Host: facts.HostName, Account: facts.User, OS: facts.GOOS, Arch: facts.GOARCH,

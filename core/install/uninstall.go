@@ -109,7 +109,7 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 	}
 	if err == nil && me.Role == wire.RoleMember && me.Name != row.Owner {
 		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: the machine belongs to another person").
-			WithHint("ask %s or an owner of the plane", row.Owner)
+			WithHint("ask %s, an operator or an owner of the plane", row.Owner)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/place/workstation"
 )
@@ -135,7 +136,7 @@ func (d Dirs) owned(dir string) error {
 	case ok && int(sys.Uid) != d.UID:
 		return fmt.Errorf("%s belongs to uid %d, not to uid %d", dir, sys.Uid, d.UID)
 	case st.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %[1]q", dir, st.Mode().Perm())
+		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), command.Quote(dir))
 	}
 	return nil
 }

@@ -28,6 +28,11 @@ type Link struct {
 	Audience string        `json:"audience,omitempty"`
 }
 
+// Place identifies the host and the data directory that a link points to.
+func (l Link) Place() [3]string {
+	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
+}
+
 type linkFile struct {
 	Links map[string]Link `json:"links"` // the key is the machine ID
 }
@@ -57,14 +62,13 @@ func (p *Plane) SaveLink(ctx context.Context, l Link) error { return p.SaveLinks
 
 // SaveLinks is like SaveLink for each link in turn, with one write.
 func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
-	place := func(l Link) [3]string { return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")} }
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
-			m[l.Machine], holder[place(l)] = l, l.Machine
+			m[l.Machine], holder[l.Place()] = l, l.Machine
 		}
 		maps.DeleteFunc(m, func(machine string, l Link) bool {
-			last, taken := holder[place(l)]
+			last, taken := holder[l.Place()]
 			return l.DataDir != "" && taken && last != machine
 		})
 	})

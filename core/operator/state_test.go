@@ -52,7 +52,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 		t.Fatalf("an ended session was used: %v", err)
 	}
 	login(t, d, "https://a.example", time.Now().Add(time.Hour))
-	if err := p.Logout(); err != nil {
+	if err := p.Logout(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := p.Session(); fault.Of(err).Exit != fault.NeedPerson {

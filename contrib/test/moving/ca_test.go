@@ -3,10 +3,12 @@ package moving_test
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
@@ -42,6 +44,26 @@ func (a *agent) trusts(version int64, roots string) {
 	})
 }
 
+// fleetTrusts checks that fleet trusts only this root, which is then the only one that it gives to new machines.
+func (w *world) fleetTrusts(root string) {
+	w.t.Helper()
+	getenv := func(name string) (value string) {
+		for _, variable := range w.env {
+			if v, found := strings.CutPrefix(variable, name+"="); found {
+				value = v
+			}
+		}
+		return value
+	}
+	plane, err := operator.DirsOf(getenv).OpenPlane("")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	if got := plane.RootsPEM(); strings.TrimSpace(got) != strings.TrimSpace(root) {
+		w.t.Errorf("fleet trusts\n%s\nwant\n%s", got, root)
+	}
+}
+
 // TestCARotation rotates the plane's root certificate. The first rotation is aborted. The
 // second one succeeds although the plane is killed. A machine that uses mutual TLS keeps
 // its certificate, and a machine that was down returns by itself.
@@ -58,6 +80,10 @@ func TestCARotation(t *testing.T) { // R26, R27
 
 	w.fails(9, "does not present a root", "rotate", "ca", "--to", "sha256:"+strings.Repeat("0", 64))
 	w.fails(9, "already", "rotate", "ca", "--to", w.pin)
+	other := filepath.Join(t.TempDir(), "other")
+	w.must("planed", "init", "--data", other, "--url", w.url, "--owner", "eve")
+	w.fails(9, "cannot use the signed statement", "rotate", "ca", "--to", other+"/root.pem", "--key", w.key)
+	w.fleetTrusts(old)
 	w.newRoot()
 	first := readFile(t, w.data+"/root.next.pem")
 	w.fails(8, "asleep", "rotate", "ca", "--to", w.data+"/root.next.pem", "--key", w.key, "--timeout", "5s")
@@ -69,6 +95,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 	w.must("fleet", "rotate", "ca", "--abort", "--key", w.key, "--timeout", "2m")
 	awake.trusts(3, old)
 	certified.trusts(3, old)
+	w.fleetTrusts(old)
 	if _, err := os.Stat(w.data + "/root.next.pem"); err == nil {
 		t.Error("the file of the aborted root still exists")
 	}
@@ -94,6 +121,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 	if err := json.Unmarshal([]byte(w.must("planed", "ca", "show", "--data", w.data, "--json")), &shown); err != nil || shown.Root.Pin != pin || len(shown.Trusted) != 0 {
 		t.Fatalf("want the new root and no other trusted root, got %+v, %v", shown, err)
 	}
+	w.fleetTrusts(second)
 	asleep.start()
 	asleep.trusts(4, second)
 	if k := w.show("certified").Credential.Kind; k != wire.KindMTLS {

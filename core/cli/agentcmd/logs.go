@@ -39,7 +39,7 @@ func logsCommand(via reach.Reach) *command.Command {
 			"or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet connects " +
 			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
 			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +
-			"For 24 hours, the machine's owner and the owners of the plane can read that log with --uploaded.",
+			"For 24 hours, the machine's owner and the plane's operators and owners can read that log with --uploaded.",
 		Max: 1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),

@@ -29,8 +29,8 @@ func ConnectPlane(c *command.Call) (*operator.Plane, *planeclient.Client, error)
 
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.Find {
-	return func(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
-		m, err := fanout.AtPlane(ctx, client, word, false)
+	return func(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+		m, err := fanout.Undisputed(ctx, c, client, word)
 		return fanout.Machine{ID: m.ID, Name: m.Name}, err
 	}
 }

@@ -201,7 +201,7 @@ func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener 
 func loginPublicKey(p *operator.Plane) (string, error) {
 	key := p.PublicKey()
 	if key == "" {
-		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "this computer has not stored your public login key").WithHint("fleet login %s", p.URL())
+		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "this computer has not stored your public login key").WithHint("fleet login %s", command.Quote(p.URL()))
 	}
 	return key, nil
 }

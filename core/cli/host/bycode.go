@@ -74,7 +74,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 		Notice: func(format string, args ...any) { b.pause(); b.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
-			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there", b.client.URL())
+			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there", command.Quote(b.client.URL()))
 	}
 	if err != nil {
 		return wire.AdmitAnswer{}, err
@@ -86,12 +86,12 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 // login session. The installer checks that the agent reports the same machine.
 func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
 	if id != b.got.Machine || id == "" {
-		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", b.client.URL())
+		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 	}
 	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.got.Name, Owner: b.got.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
 }
 
 // Delete always fails, because deleting a machine needs a login session.
 func (b *byCode) Delete(context.Context, string) (wire.DeleteAnswer, error) {
-	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", b.client.URL())
+	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
 }

@@ -67,7 +67,7 @@ var hostileLines = map[string]string{
 	"probe": "probe " + evilID + " --timeout 2s",
 	"audit": "audit", "audit verify": "audit verify",
 	"token add": "token add t --scope read --expires 1h --out $OUT", "token ls": "token ls", "token rm": "token rm t",
-	"person add": "person add mo --out $OUT", "person ls": "person ls", "person show": "person show mo", "person lock": "person lock mo", "person unlock": "person unlock mo",
+	"person add": "person add mo --out $OUT", "person ls": "person ls", "person show": "person show mo", "person lock": "person lock mo", "person role": "person role mo operator", "person unlock": "person unlock mo",
 	"person rm": "person rm mo", "person key add": "person key add mo $KEY", "person key ls": "person key ls mo",
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 

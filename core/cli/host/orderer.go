@@ -60,7 +60,10 @@ func (o *orderer) findMachine(ctx context.Context, _ *command.Call, word string)
 		return fanout.Machine{}, err
 	}
 	if found {
-		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, nil
+		if word != l.Machine {
+			err = fanout.CheckLinkName(ctx, o.Plane, o.Client, l)
+		}
+		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
 	}
 	m, err := ordercmd.MachineForOrders(ctx, o.Plane, o.Client, word)
 	if err != nil {

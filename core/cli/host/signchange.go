@@ -77,5 +77,5 @@ func (e *env) changeKey(p *operator.Plane, touch bool) (ssh.Signer, func(), erro
 		done()
 	}
 	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Key()).
-		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", p.URL())
+		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))
 }

@@ -59,17 +59,36 @@ func runHostImport(ctx context.Context, c *command.Call, opts hostImportOptions)
 		return fault.Usagef("these links belong to the plane %q", doc.Plane).WithHint("add --plane %s", command.Quote(doc.Plane))
 	}
 
-	linked := map[string]bool{}
-	for _, l := range links {
-		linked[l.Machine] = true
-	}
-	given := len(doc.Links)
-	added := slices.DeleteFunc(doc.Links, func(l operator.Link) bool { return linked[l.Machine] })
+	added, existed := newLinks(c, links, doc.Links)
 	if err := plane.SaveLinks(ctx, added); err != nil {
 		return err
 	}
-	c.Notef("%d links imported, %d existed already", len(added), given-len(added))
+	c.Notef("%d links imported, %d existed already", len(added), existed)
 	return nil
+}
+
+// newLinks returns the given links that can be saved without replacing another one. An old document can point to a
+// directory that holds a newer machine, and newLinks names such links.
+func newLinks(c *command.Call, existing, given []operator.Link) (added []operator.Link, existed int) {
+	linked := map[string]bool{}
+	holders := map[[3]string]string{}
+	for _, l := range existing {
+		linked[l.Machine] = true
+		holders[l.Place()] = l.Machine
+	}
+	for _, l := range given {
+		holder, taken := holders[l.Place()]
+		switch {
+		case linked[l.Machine]:
+			existed++
+		case taken && l.DataDir != "":
+			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", view.MachineName(l.Name, l.Machine), l.Host, holder)
+		default:
+			holders[l.Place()] = l.Machine
+			added = append(added, l)
+		}
+	}
+	return added, existed
 }
 
 // readImport reads at most one byte more than maxImport, so that parseLinks notices a document that is too large.

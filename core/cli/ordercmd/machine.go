@@ -27,7 +27,10 @@ func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
 	m, err := fanout.AtPlane(ctx, client, word, addressed || local != nil)
-	if err == nil || fault.Of(err).Code != wire.CodeForbidden {
+	if err == nil {
+		return fanout.Machine{ID: m.ID, Name: m.Name}, fanout.CheckPlaneName(ctx, p, client, word, m)
+	}
+	if fault.Of(err).Code != wire.CodeForbidden {
 		return fanout.Machine{ID: m.ID, Name: m.Name}, err
 	}
 	if !addressed && local == nil {

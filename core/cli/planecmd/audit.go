@@ -57,7 +57,7 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 		filter.Since = time.Now().Add(-opts.since)
 	}
 	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
-		m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+		m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 		if err != nil {
 			return err
 		}

@@ -107,6 +107,9 @@ type deletion struct {
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
 func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (fanout.Machine, error) {
 	m, err := fanout.AtPlane(ctx, d.client, idOrName, true)
+	if err == nil {
+		err = fanout.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
+	}
 	if err != nil && !d.dryRun {
 		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
 	}

@@ -2,7 +2,6 @@ package planecmd
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -12,7 +11,14 @@ import (
 )
 
 func logoutCommand() *command.Command {
-	return &command.Command{Name: "logout", Summary: "log out of the plane", Run: runLogout}
+	return &command.Command{
+		Name:    "logout",
+		Summary: "log out of the plane",
+		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser
+sessions. If the plane does not confirm this, the command fails. fleet then uses the sessions
+for nothing but the next fleet logout.`,
+		Run: runLogout,
+	}
 }
 
 func runLogout(ctx context.Context, c *command.Call) error {
@@ -23,41 +29,33 @@ func runLogout(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-
-	// If the plane does not answer, the login session is still removed from this computer.
-	planeErr := logOutAtPlane(ctx, c)
-	if err := plane.Logout(); err != nil {
+	if err := plane.Logout(ctx); err != nil {
 		return err
 	}
-	closeSharedConnections(ctx, c, plane.URL())
-
-	var f *fault.Error
-	if errors.As(planeErr, &f) && f.Exit == fault.Unreachable {
-		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", planeErr).
-			WithHint("the login session expires at the plane within 12 hours")
+	sharedErr := closeSharedConnections(ctx, c, plane.URL())
+	if err := plane.EndSessions(ctx); err != nil {
+		f := fault.Of(err)
+		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", err).
+			WithHint("the login session stays valid for up to 12 hours; to end it, run fleet logout again")
+	}
+	if sharedErr != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "logged out, but cannot close the shared SSH connections: %w", sharedErr).WithHint("fleet mux stop")
 	}
 	return nil
 }
 
-// logOutAtPlane ends the login session at the plane. It does nothing if this computer has no usable session.
-func logOutAtPlane(ctx context.Context, c *command.Call) error {
-	_, client, err := operator.Connect(c)
-	if err != nil {
-		return nil
-	}
-	defer client.Close()
-	return client.Logout(ctx)
-}
-
 // closeSharedConnections closes any shared SSH connections to the given plane's machines.
-func closeSharedConnections(ctx context.Context, c *command.Call, plane string) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+func closeSharedConnections(ctx context.Context, c *command.Call, plane string) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	o, err := mux.OptionsOf(c)
 	if err != nil {
-		return
+		return nil // without these options, no command can have shared a connection
 	}
-	if s, err := mux.Running(ctx, o); s != nil && err == nil {
-		s.AskAsIs(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
+	s, err := mux.Running(ctx, o)
+	if s == nil || err != nil {
+		return err
 	}
+	_, err = s.AskAsIs(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
+	return err
 }

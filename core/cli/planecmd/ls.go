@@ -102,7 +102,7 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	plane, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,9 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	case opts.watch:
 		return watchMachines(ctx, c, layout, source.all)
 	}
-	return printMachines(ctx, c, layout, source)
+	names := fanout.NewNameCheck(plane)
+	defer names.Report(ctx, c)
+	return printMachines(ctx, c, layout, checkedMachines{source, names})
 }
 
 // listFilter validates the arguments of fleet ls, and builds a filter from the flags.

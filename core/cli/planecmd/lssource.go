@@ -76,6 +76,21 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 	return f(list, 0) // the whole list is in memory already
 }
 
+// checkedMachines shows each page of a source to a NameCheck.
+type checkedMachines struct {
+	machineSource
+	names *fanout.NameCheck
+}
+
+func (s checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
+		for i := range page.Machines {
+			s.names.See(&page.Machines[i])
+		}
+		return f(page, more)
+	})
+}
+
 // eachListed calls f for each machine of the source.
 func eachListed(ctx context.Context, source machineSource, f func(*wire.Machine) error) error {
 	return source.eachPage(ctx, func(page wire.Machines, _ int) error {

@@ -16,13 +16,16 @@ func personCommand() *command.Command {
 	return &command.Command{
 		Name:    "person",
 		Summary: "manage the persons who can log in, and their keys",
-		Help: `An owner manages all machines and persons. A member sees all machines and manages their own.
+		Help: `A member sees all machines and manages their own. An operator manages all machines and sees
+all orders. An owner also manages persons and the rotations of the plane.
+
 The last owner who can log in cannot be locked or removed. If all owners have lost their keys,
 run planed recover-owner on the plane's host.`,
 		Sub: []*command.Command{
 			personAddCommand(),
 			personLsCommand(),
 			personShowCommand(),
+			personRoleCommand(),
 			personLockCommand(),
 			personUnlockCommand(),
 			personRmCommand(),

@@ -11,12 +11,14 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
 type personAddOptions struct {
 	name    string
 	role    string
+	roleSet bool
 	expires time.Duration
 	out     secretOutput
 }
@@ -27,9 +29,9 @@ func personAddCommand() *command.Command {
 		Name:    "add",
 		Args:    "NAME",
 		Summary: "invite a person",
-		Help:    "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can change a member to an owner.",
+		Help:    "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can raise the role. Only fleet person role lowers it.",
 		Flags: command.Flags{
-			command.String(&opts.role, "role", "member", "`ROLE`: member or owner"),
+			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").WasSet(&opts.roleSet),
 			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
 			opts.out.flag(),
 		},
@@ -44,8 +46,8 @@ func (o personAddOptions) check(c *command.Call) error {
 	switch {
 	case wire.CheckName(o.name) != nil:
 		return fault.Usagef("%q: %s", o.name, wire.ErrName)
-	case o.role != wire.RoleOwner && o.role != wire.RoleMember:
-		return fault.Usagef("--role must be member or owner, not %q", o.role)
+	case !wire.IsRole(o.role):
+		return fault.Usagef("--role must be member, operator or owner, not %q", o.role)
 	}
 	return o.out.check(c)
 }
@@ -60,6 +62,10 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	}
 	defer client.Close()
 
+	role, err := opts.roleAfterLogin(ctx, client)
+	if err != nil {
+		return err
+	}
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.expires.Seconds()})
 	if err != nil {
 		return err
@@ -67,9 +73,27 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	if err := opts.out.write(c, invited.Invitation); err != nil {
 		return err
 	}
-	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, invited.Role, invited.ExpiresAt)
-	c.Notef("  fleet login %s%s --invite-file %s", plane.URL(), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt)
+	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	return nil
+}
+
+// roleAfterLogin returns the role that the person has after using the invitation. An invitation never lowers a role,
+// so it is an error if --role asks for that.
+func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclient.Client) (string, error) {
+	person, err := client.Person(ctx, o.name)
+	switch {
+	case err != nil && fault.Of(err).Exit == fault.NotFound:
+		return o.role, nil
+	case err != nil:
+		return "", err
+	case !wire.Outranks(person.Role, o.role):
+		return o.role, nil
+	case o.roleSet:
+		return "", fault.New(fault.Refused, wire.CodeConflict, "%s has the role %s, and an invitation cannot lower it", o.name, person.Role).
+			WithHint("fleet person role %s", command.Quote(o.name, o.role))
+	}
+	return person.Role, nil
 }
 
 // pinFlag returns the --ca-pin flag that a person needs for their first login to this plane. It returns "" if

@@ -50,7 +50,7 @@ func runRename(ctx context.Context, c *command.Call, opts renameOptions) error {
 	}
 	defer client.Close()
 
-	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 	if err != nil {
 		return err
 	}

@@ -100,6 +100,9 @@ type mover interface {
 	// begin returns true if a rotation to the same value is already running.
 	begin(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
 	abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
+	// record updates what this computer trusts. It is called when the plane has accepted the request, and again when the
+	// rotation has ended.
+	record(ctx context.Context, r wire.MaterialRotation) error
 	// observe is called with the rotation's state every second, and once more after the rotation ends.
 	observe(ctx context.Context, r wire.MaterialRotation)
 }
@@ -121,9 +124,15 @@ func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client
 	if err != nil {
 		return err
 	}
+	if err := m.record(context.WithoutCancel(ctx), r); err != nil {
+		return err
+	}
 	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
 	if err != nil {
 		return explainTimeout(c, r, err)
+	}
+	if err := m.record(ctx, r); err != nil {
+		return err
 	}
 	m.observe(ctx, r)
 

@@ -25,8 +25,9 @@ fleet signs the new root with your SSH key, because a machine accepts it only fr
 signers (fleet install --signers). A machine tests a connection that only the new root
 verifies. It keeps the old root if that fails.
 
-The steps are those of fleet rotate gate. After the last step, machines no longer trust the
-old root. A machine that was offline returns by itself until the next planed ca renew.
+The steps are those of fleet rotate gate. After the last step, machines and this computer do
+not trust the old root. A machine that was offline returns by itself until the next planed ca
+renew.
 
 --abort signs the old root again. After the rotation, other people must log in again with the
 new pin. If --timeout ends first, the exit code is 8.`,

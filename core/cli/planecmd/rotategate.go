@@ -61,3 +61,5 @@ func (gateMover) begin(context.Context, fetchRotation, *wire.RotationRequest) (b
 func (gateMover) abort(context.Context, fetchRotation, *wire.RotationRequest) error { return nil }
 
 func (gateMover) observe(context.Context, wire.MaterialRotation) {}
+
+func (gateMover) record(context.Context, wire.MaterialRotation) error { return nil }

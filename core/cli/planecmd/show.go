@@ -48,7 +48,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	}
 	defer client.Close()
 
-	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
 	var gone *planeclient.DeletedError
 	if errors.As(err, &gone) && c.WantsJSON() {
 		doc := wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}

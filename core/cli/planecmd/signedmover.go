@@ -72,6 +72,7 @@ type signedMover struct {
 	plane    *operator.Plane
 	client   *planeclient.Client
 
+	signed    *wire.Statement     // the statement that this command has signed, if any
 	newClient *planeclient.Client // client for the new URL
 	trouble   string              // the last problem with the new URL that was printed
 }
@@ -103,12 +104,30 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	if hasValue(s.material, r.Value, s.newValue) {
 		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane already has this %s", materialName(s.material))
 	}
-	if err := s.sign(ctx, r, s.newValue, req); err != nil || s.material != wire.MaterialTrust {
-		return false, err
+	return false, s.sign(ctx, r, s.newValue, req)
+}
+
+// record implements mover. fleet trusts a URL or a root only after the plane has accepted it, and hands the roots that
+// it trusts to each machine that it installs. During a rotation, either root may have issued the plane's certificate.
+// Afterwards only one is valid. The plane says which, but it can only choose among those that fleet trusts.
+func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error {
+	if s.signed != nil {
+		if err := s.plane.KeepURLs(ctx, s.signed.URL, s.signed.Planes...); err != nil {
+			return err
+		}
 	}
-	// During the rotation, either the old or the new root may have issued the plane's certificate, so fleet
-	// trusts both from now on.
-	return false, s.plane.AddRoots(ctx, s.newValue)
+	if s.material != wire.MaterialTrust {
+		return nil
+	}
+	if s.newValue != "" {
+		if err := s.plane.AddRoots(ctx, s.newValue); err != nil {
+			return err
+		}
+	}
+	if r.State == wire.RotationRunning {
+		return nil
+	}
+	return s.plane.KeepOnlyRoots(ctx, r.Value)
 }
 
 // newRoot returns the root that --to names, as PEM.

@@ -56,7 +56,8 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	}
 	req.Statement = string(b)
 	req.Signature = signature
-	return s.plane.KeepURLs(ctx, st.URL, st.Planes...)
+	s.signed = &st
+	return nil
 }
 
 // checkReported validates the two statement fields that the plane supplied: the version and the URLs.

@@ -204,6 +204,9 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	if err != nil {
 		return Machine{}, err
 	}
+	if found && l.Machine != word {
+		return ofLink(l), checkRecorded(ctx, c, l)
+	}
 	if found {
 		return ofLink(l), nil
 	}
