@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/fault"
@@ -18,6 +19,8 @@ type hostUninstaller struct {
 	inst  *installation
 	was   admission
 	stays string // why the machine record is not deleted, or ""
+	// undeleted is set if the plane has refused to delete the record. The uninstall continues, and fails at its end.
+	undeleted error
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
@@ -27,7 +30,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope}
 	defer op.close()
 	contact := firstContact{op.conn, o.Confirm, p.doc}
-	return p.doc, p.steps(ctx, []namedStep{
+	err := p.steps(ctx, []namedStep{
 		{"connect", contact.connect},
 		{"host-key", contact.hostKey},
 		{"find", op.find},
@@ -36,6 +39,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		{"delete", op.deleteRecord},
 		{"files", op.files},
 	})
+	return p.doc, cmp.Or(err, op.undeleted)
 }
 
 func (op *hostUninstaller) close() {
@@ -82,6 +86,8 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	machine := op.was.machine
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !unknownAtPlane(err) {
+		f := fault.Of(err)
+		op.undeleted = fault.New(f.Exit, f.Code, "the agent is removed, but the machine is not deleted at the plane: %w", err).WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
 	}
 	_, linkErr := op.env.Links.RemoveLink(ctx, machine)

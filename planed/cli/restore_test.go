@@ -177,6 +177,39 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 }
 
+func TestRestoreRepeatsLoweredRole(t *testing.T) {
+	p := newPlane(t)
+	owner := p.owner()
+	invited, err := owner.Invite(t.Context(), wire.PersonRequest{Name: "mo", Role: wire.RoleOwner})
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := newKey(t)
+	if _, err := p.login(key, invited.Invitation); err != nil {
+		t.Fatal(err)
+	}
+	backup := filepath.Join(t.TempDir(), "backup.db")
+	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
+		t.Fatal(errOut)
+	}
+	if _, err := owner.SetRole(t.Context(), "mo", wire.RoleOperator); err != nil {
+		t.Fatal(err)
+	}
+	log := p.auditCopy(owner, "audit.jsonl")
+	p.term()
+	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != 0 {
+		t.Fatal(errOut)
+	}
+	p.start()
+	mo, err := p.login(key, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if who, err := mo.Whoami(t.Context()); err != nil || who.Role != wire.RoleOperator {
+		t.Errorf("%+v, %v", who, err)
+	}
+}
+
 // The stolen key was removed after the backup was made. In the backup, it is the only key of the only owner, so the
 // restore cannot repeat the removal.
 func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
