@@ -85,6 +85,9 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
+	if err := refuseHiddenWidening(d.Data, keys); err != nil {
+		return err
+	}
 	defer announceSigners(ctx, d)
 	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.Number(opts.number), signers.Now))
 	if errors.Is(err, signers.ErrRemovedSince) {
@@ -94,6 +97,22 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place
 		return err
 	}
 	c.Notef("keys added: %d", len(changed))
+	return nil
+}
+
+// refuseHiddenWidening returns an error if --orders-only or --until alone would free a key from its list of commands. A
+// person who gives these flags means to narrow the key, or to change its date.
+func refuseHiddenWidening(data string, keys []wire.Signer) error {
+	have, err := signers.List(data)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		old, _ := signerfile.Find(have, key.Fingerprint)
+		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
+			return fault.New(fault.Refused, "would_widen", "the key %s is limited, and this would let it run any command; repeat --allow and --allow-script, or remove the key first", key.Fingerprint)
+		}
+	}
 	return nil
 }
 

@@ -218,6 +218,14 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			}
 		})
 	}
+	t.Run("limited signer", func(t *testing.T) {
+		s, d := movable(t, dana)
+		c, _ := s.Present()
+		d.now[SignersFile].data = `command="id" ` + d.now[SignersFile].data
+		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
+			t.Fatal(moved, err)
+		}
+	})
 	t.Run("removed signer", func(t *testing.T) {
 		s, d := movable(t, dana)
 		c, _ := s.Present()

@@ -3,8 +3,10 @@ package install
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,8 +15,10 @@ import (
 	gossh "golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/lab/loopback"
+	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -94,6 +98,9 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		if x.admits {
 			op.secret = secret.New("fm_")
 		}
+		if x.admits && x.want != x.have {
+			x.note = strings.TrimPrefix(x.note+"; removed the signers "+fingerprint+" (orders-only)", "; ")
+		}
 		note, err := op.signers(t.Context())
 		if got, _ := os.ReadFile(file); err != nil || note != x.note || string(got) != x.want {
 			t.Errorf("%s: %v, note %q, signers %q", x.name, err, note, got)
@@ -101,5 +108,54 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		if got, err := os.ReadFile(ordersOnly); err != nil || (string(got) == "\n") != (x.admits && x.want != x.have) {
 			t.Errorf("%s: the list of keys for orders only is %q, %v", x.name, got, err)
 		}
+	}
+}
+
+func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
+	op := machineOnLoopback(t)
+	own, _ := authorized(t, 'a')
+	job, _ := authorized(t, 'b')
+	old, fingerprint := authorized(t, 'c')
+	data := op.inst.dirs.Data
+	err := os.WriteFile(filepath.Join(data, place.OrderSignersFile), []byte(old), 0o600)
+	if err == nil {
+		op.opts.StatementSigners, _, err = signerfile.Read([]byte(own + "\n" + `command="id" ` + job))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	note, err := op.signers(t.Context())
+	if err != nil || !strings.Contains(note, fingerprint+" (orders-only)") {
+		t.Errorf("note %q, %v", note, err)
+	}
+	full, _ := os.ReadFile(filepath.Join(data, place.SignersFile))
+	limited, _ := os.ReadFile(filepath.Join(data, place.LimitedSignersFile))
+	if string(full) != own+"\n" || !strings.Contains(string(limited), `command="id" `+job) {
+		t.Errorf("full signers %q, limited signers %q", full, limited)
+	}
+}
+
+func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
+	data := t.TempDir()
+	job, fingerprint := authorized(t, 'a')
+	other, _ := authorized(t, 'b')
+	keys, _, err := signerfile.Read([]byte(`command="id" ` + job + "\n" + `command="id" ` + other))
+	const olderAgent = "#!/bin/sh\ncase $* in *--number*) exit 2; esac\nexit 5\n"
+	file := filepath.Join(data, place.LimitedSignersFile)
+	err = errors.Join(err,
+		os.WriteFile(file, signerfile.Format(keys), 0o600),
+		os.Mkdir(filepath.Join(data, "current"), 0o700),
+		os.WriteFile(filepath.Join(data, "agentd.sh"), []byte(olderAgent), 0o600),
+		// Another process copies the program, because Linux refuses to run a file that a forked child still has open.
+		exec.Command("install", "-m", "700", filepath.Join(data, "agentd.sh"), filepath.Join(data, "current", "agentd")).Run())
+	if err != nil {
+		t.Fatal(err)
+	}
+	remove := exec.Command("sh", "-c", RemoveSignersScript, "sh", "--number=1", fingerprint)
+	remove.Env = append(os.Environ(), "data="+data)
+	out, _ := remove.CombinedOutput()
+	left, err := durable.ReadPrivate(file, signerfile.MaxSize)
+	if remove.ProcessState.ExitCode() != 5 || err != nil || string(left) != string(signerfile.Format(keys[1:])) {
+		t.Errorf("%v: %s; the file has %q, %v", remove.ProcessState, out, left, err)
 	}
 }

@@ -18,11 +18,17 @@ import (
 )
 
 // startDepot runs fleet depot serve. It returns the arguments of the command that the depot prints.
-func (w *world) startDepot() (use []string, stop func()) {
+func (w *world) startDepot(moreKeyFiles ...string) (use []string, stop func()) {
 	w.t.Helper()
+	signers := w.lab.KeyPath() + ".pub"
+	if len(moreKeyFiles) > 0 {
+		all := w.dir + "/depot-signers"
+		w.sys("sh", append([]string{"-c", `cat "$@" >"$0"`, all, signers}, moreKeyFiles...)...)
+		signers = all
+	}
 	listen := w.lab.PlaneAddr() + ":8444"
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*hangAfter)
-	cmd := w.cmd(ctx, "fleet", "depot", "serve", "--data", w.dir+"/depot", "--listen", listen, "--url", "https://"+listen, "--signers", w.lab.KeyPath()+".pub")
+	cmd := w.cmd(ctx, "fleet", "depot", "serve", "--data", w.dir+"/depot", "--listen", listen, "--url", "https://"+listen, "--signers", signers)
 	cmd.Stderr = w.log
 	out, err := cmd.StdoutPipe()
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -63,7 +64,7 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	}
 
 	// The machine decides whose orders it accepts.
-	key := strings.Fields(w.must("fleet", "signers", "ls", "laptop"))[4]
+	key := regexp.MustCompile(`SHA256:\S+`).FindString(w.must("fleet", "signers", "ls", "laptop"))
 	w.must("fleet", "signers", "rm", "laptop", "--key", key)
 	w.fails(5, "not a signer of this machine", "signers", "rm", "laptop", "--key", key)
 	if out := w.must("fleet", "signers", "rm", "--all", "--key", key); !strings.Contains(out, "nothing to remove") {
@@ -75,7 +76,7 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	}
 	w.fails(255, "refused (signer_unknown)", "order", "submit", "laptop", "--wait", "--", "true")
 	w.must("fleet", "signers", "add", "laptop", "--orders-only")
-	if out := w.must("fleet", "signers", "ls", "laptop"); !strings.Contains(out, key+"  orders") {
+	if out := w.must("fleet", "signers", "ls", "laptop"); !strings.Contains(out, key) || strings.Contains(out, "plane") {
 		t.Errorf("want the key again, got %s", out)
 	}
 	if r := w.run("fleet", "order", "submit", "laptop", "--wait", "--timeout", "1s", "--", "sleep", "60"); r.exit != 143 {

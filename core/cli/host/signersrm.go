@@ -57,7 +57,7 @@ func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Ca
 // order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
 // for the orders that the key has signed. A machine that lacks the key has not failed.
 func (opts *signersRemoveOptions) order(agent wire.MachineAgent, number string) choreOrder {
-	// Only this message means that the machine lacks a key. Other errors can have the same exit code.
+	// Only this message means that the machine lacks a key. Other errors can have the exit code 5 (fault.NotFound) too.
 	const script = `data=${FLEET_AGENTD%/current/agentd}
 said=$(exec 2>&1; ` + install.RemoveSignersScript + `) && exit
 code=$?

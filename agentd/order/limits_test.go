@@ -1,0 +1,110 @@
+package order
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+var allowedScript = []byte("echo hello\n")
+
+func limitedKey(fingerprint string) wire.Signer {
+	return wire.Signer{Fingerprint: fingerprint, OrdersOnly: true, Limits: &wire.SignerLimits{
+		Commands: [][]string{{"true"}, {"df", "-h"}},
+		Scripts:  []wire.AllowedScript{{SHA256: wire.ScriptDigest(allowedScript), Name: "hello.sh"}},
+	}}
+}
+
+func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
+	for name, change := range map[string]func(*wire.Order){
+		"other command":    func(o *wire.Order) { o.Argv = []wire.Exact{"id"} },
+		"more arguments":   func(o *wire.Order) { o.Argv = []wire.Exact{"df", "-h", "/"} },
+		"fewer arguments":  func(o *wire.Order) { o.Argv = []wire.Exact{"df"} },
+		"joined words":     func(o *wire.Order) { o.Argv = []wire.Exact{"df -h"} },
+		"variable":         func(o *wire.Order) { o.Env = map[string]wire.Exact{"PATH": "/tmp"} },
+		"input":            func(o *wire.Order) { o.Input = []byte("x") },
+		"workspace":        func(o *wire.Order) { o.Workspace = "site" },
+		"directory":        func(o *wire.Order) { o.Dir = "/tmp" },
+		"alone":            func(o *wire.Order) { o.Alone = true },
+		"repair":           func(o *wire.Order) { o.Repair = true },
+		"files":            func(o *wire.Order) { o.Depot = &wire.OrderDepot{Files: &wire.OrderFiles{}} },
+		"fetch":            func(o *wire.Order) { o.Depot = &wire.OrderDepot{Fetch: []wire.Exact{".ssh"}} },
+		"script as true":   func(o *wire.Order) { o.Script = []byte("id\n") },
+		"script arguments": func(o *wire.Order) { o.Script, o.Argv = allowedScript, []wire.Exact{"df", "-h"} },
+	} {
+		o := &wire.Order{Argv: []wire.Exact{"true"}}
+		change(o)
+		if err := confine(o, limitedKey("ci")); !reflect.DeepEqual(err, refused(wire.OrderNotAllowed)) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	withOutput := &wire.Order{Argv: []wire.Exact{"df", "-h"}, InTurn: true, TimeoutS: 5, Depot: &wire.OrderDepot{Readers: []string{"age1"}}}
+	if err := confine(withOutput, limitedKey("ci")); err != nil {
+		t.Error(err)
+	}
+	script := &wire.Order{Argv: []wire.Exact{"chosen name"}, Script: allowedScript}
+	if err := confine(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
+		t.Error(script.Argv, err)
+	}
+}
+
+func TestEveryOrderFieldIsJudged(t *testing.T) {
+	judged := []string{"Schema", "ID", "Machine", "Audience", "Recipient", "Argv", "Env", "Input", "Workspace", "Dir", "TimeoutS", "Replaces",
+		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch"}
+	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot]()} {
+		for i := range document.NumField() {
+			if name := document.Field(i).Name; !slices.Contains(judged, name) {
+				t.Errorf("decide in confine whether a limited key may set %s.%s", document.Name(), name)
+			}
+		}
+	}
+}
+
+func TestLimitedKeyReplacesOnlyItsOwnOrders(t *testing.T) { // R37
+	tagOf := func(by wire.Signer) string {
+		o := &wire.Order{Argv: []wire.Exact{"true"}, Replaces: "update"}
+		if err := confine(o, by); err != nil {
+			t.Fatal(err)
+		}
+		return o.Replaces
+	}
+	first, again := tagOf(limitedKey("ci")), tagOf(limitedKey("ci"))
+	if first != again || first == tagOf(limitedKey("cron")) || first == tagOf(wire.Signer{}) {
+		t.Errorf("the tags are %q and %q", first, again)
+	}
+}
+
+func TestLimitedKeyStopsOnlyItsOwnOrders(t *testing.T) { // R37
+	onBench(t, func(b bench) {
+		b.hand("full", ordinary)
+		b.signer = limitedKey("cron")
+		b.hand("other", ordinary)
+		b.signer = limitedKey("ci")
+		b.hand("own", ordinary)
+		for _, id := range []string{"full", "other", "future"} {
+			b.expect(b.stop(b.signStop(thisMachine, id)), "receipt "+id+" not_allowed")
+		}
+		b.expect(b.stop(b.signStop(thisMachine, "own")), "receipt own")
+		if b.sessionOf("full").cutOff != "" || b.sessionOf("other").cutOff != "" || b.sessionOf("own").cutOff == "" {
+			t.Error("the wrong orders were ended")
+		}
+	})
+}
+
+func TestKeyEndsAtItsTime(t *testing.T) { // R37
+	onBench(t, func(b bench) {
+		b.signer = wire.Signer{Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(10 * time.Minute)}}}
+		b.expect(b.hand("early", ordinary), "early running")
+		b.now = b.now.Add(10 * time.Minute)
+		b.expect(b.hand("late", ordinary), "late refused signer_expired")
+		b.expect(b.stop(b.signStop(thisMachine, "early")), "receipt early signer_expired")
+		b.ahead = -5 * time.Minute
+		b.hand("slow-clock", ordinary)
+		if b.sessionOf("slow-clock") != nil {
+			t.Error("a slow clock extends the key's time")
+		}
+	})
+}

@@ -1,0 +1,104 @@
+package signers
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// filesWith returns the names of the lists that contain a key.
+func filesWith(data, line string) (names []string) {
+	for _, l := range lists {
+		text, _ := os.ReadFile(filepath.Join(data, l.name))
+		if strings.Contains(string(text), line) {
+			names = append(names, l.name)
+		}
+	}
+	return names
+}
+
+func writeList(t *testing.T, data, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(data, name), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestKeyIsOnlyInFileOfItsLatestKind(t *testing.T) { // R37
+	line, _ := key(t, "a")
+	fileOf := map[string]string{"": place.SignersFile, "orders-only ": place.OrderSignersFile, `command="id" `: place.LimitedSignersFile}
+	for first := range fileOf {
+		for second, want := range fileOf {
+			data := t.TempDir()
+			for _, options := range []string{first, second} {
+				if _, err := add(data, []byte(options+line), false, Now); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := filesWith(data, line); !slices.Equal(got, []string{want}) {
+				t.Errorf("%q, then %q: the key is in %v", first, second, got)
+			}
+		}
+	}
+}
+
+func TestOlderAdditionDoesNotUndoNarrowing(t *testing.T) { // R37
+	data := t.TempDir()
+	line, _ := key(t, "a")
+	for range 2 { // a retry repeats the number
+		if _, err := add(data, []byte(`command="id" `+line), false, 20); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := add(data, []byte(line), false, 10); !errors.Is(err, ErrRemovedSince) {
+		t.Error(err)
+	}
+}
+
+func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
+	data := t.TempDir()
+	both, _ := key(t, "a")
+	edited, _ := key(t, "b")
+	writeList(t, data, place.LimitedSignersFile, `command="id" `+both)
+	writeList(t, data, place.SignersFile, `command="id" `+edited+"\n"+both)
+	all, err := List(data)
+	if err != nil || len(all) != 2 || all[0].Key != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
+		t.Errorf("%+v, %v", all, err)
+	}
+	writeList(t, data, place.LimitedSignersFile, both)
+	if _, err := List(data); err == nil {
+		t.Error("a limited key without limits is accepted")
+	}
+}
+
+func TestRemovalReachesEveryFileThatCanBeRead(t *testing.T) {
+	data := t.TempDir()
+	line, k := key(t, "a")
+	writeList(t, data, place.SignersFile, line)
+	writeList(t, data, place.OrderSignersFile, "damaged")
+	writeList(t, data, place.LimitedSignersFile, `command="id" `+line)
+	_, err := Remove(data, []string{ssh.FingerprintSHA256(k) + "="}, 1)
+	if left := filesWith(data, line); err == nil || len(left) > 0 {
+		t.Errorf("the key is in %v, and the error is %v", left, err)
+	}
+}
+
+func TestReplaceNamesDroppedKeys(t *testing.T) {
+	data := t.TempDir()
+	line, _ := key(t, "a")
+	writeList(t, data, place.SignersFile, "damaged")
+	writeList(t, data, place.LimitedSignersFile, `command="id" `+line)
+	dropped, err := Replace(data, nil)
+	all, listErr := List(data)
+	if err != nil || listErr != nil || len(dropped) != 1 || len(all) > 0 {
+		t.Error(dropped, err, all, listErr)
+	}
+}

@@ -1,0 +1,57 @@
+package e2e
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// TestLimitedKeyDoesOneThing gives a job its key on a machine that SSH does not reach.
+func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
+	t.Parallel()
+	w := newWorld(t)
+	key := w.dir + "/job"
+	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "job", "-f", key)
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	w.must("fleet", "signers", "add", "box", "--key", key+".pub")
+	w.must("fleet", "signers", "add", "box", "--key", key+".pub", "--allow", "echo 'one thing'", "--until", "2099-01-01T00:00:00Z")
+	w.fails(6, "would let it run any command", "signers", "add", "box", "--key", key+".pub", "--until", "2099-06-01")
+	w.listsSigners("only echo 'one thing', until 2099-01-01T00:00:00Z")
+	w.listsSigners("limited orders", "--reported")
+	if out := w.must("fleet", "run", "box", "--sign-key", key, "--", "echo", "one thing"); out != "one thing\n" {
+		t.Errorf("want the output of the allowed command, got %q", out)
+	}
+
+	use, _ := w.startDepot(key + ".pub")
+	w.must("fleet", use...)
+	w.must("fleet", "host", "unlink", "box")
+	w.listsSigners("dana")
+	script := w.dir + "/hello.sh"
+	if err := os.WriteFile(script, []byte("echo hello\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.must("fleet", "signers", "add", "box", "--or-order", "--key", key+".pub", "--allow-script", script)
+	if out := w.must("fleet", "run", "box", "--sign-key", key, "--script", script); out != "hello\n" {
+		t.Errorf("want the output of the script from the depot, got %q", out)
+	}
+	w.fails(255, "refused (not_allowed)", "order", "submit", "box", "--wait", "--sign-key", key, "--", "echo", "one thing")
+	if out := w.must("fleet", "audit", "--machine", "box"); !strings.Contains(out, "machine.signers") {
+		t.Errorf("want the change of the signers in the audit log, got %s", out)
+	}
+}
+
+// listsSigners waits until fleet signers ls prints a text for the machine box.
+func (w *world) listsSigners(want string, flags ...string) {
+	w.t.Helper()
+	w.poll("the signer "+want, func() error {
+		r := w.run("fleet", append([]string{"signers", "ls", "box"}, flags...)...)
+		if !strings.Contains(r.out, want) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+}
