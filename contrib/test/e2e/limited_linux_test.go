@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -54,4 +55,26 @@ func (w *world) listsSigners(want string, flags ...string) {
 		}
 		return nil
 	})
+}
+
+// addLimitedKey limits a new key on the machine box to the command true, and returns the key's file.
+func (w *world) addLimitedKey() string {
+	w.t.Helper()
+	key := w.dir + "/job"
+	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+	w.must("fleet", "signers", "add", "box", "--key", key+".pub", "--allow", "true")
+	return key
+}
+
+// checkReleasedAgentWidensNoKey runs after a rollback of the machine box, which has the limited key.
+func (w *world) checkReleasedAgentWidensNoKey(h *lab.Host, key string) {
+	w.t.Helper()
+	w.fails(255, "refused (signer_unknown)", "order", "submit", "box", "--wait", "--sign-key", key, "--", "id")
+	w.fails(9, "too old for limited keys", "signers", "add", "box", "--key", key+".pub", "--allow", "id")
+	w.fails(9, "is still a full signer", "signers", "add", "box", "--orders-only")
+	fingerprint := regexp.MustCompile(`SHA256:\S+`).FindString(w.sh(h, "dana", "cat "+dataGlob+"/limited-signers"))
+	w.must("fleet", "signers", "rm", "--all", "--key", fingerprint)
+	if left := w.sh(h, "dana", "cat "+dataGlob+"/limited-signers"); left != "" {
+		w.t.Errorf("the next update would accept the removed key: %s", left)
+	}
 }

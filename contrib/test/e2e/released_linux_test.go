@@ -83,8 +83,12 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	now.must("fleet", "update", "box")
 	both("with the new agent")
 	before.must("fleet", "rotate", "box", "--wait")
+	job := now.addLimitedKey()
 	before.must("fleet", "rollback", "box")
 	both("with the released agent again")
+	if release != released.First {
+		now.checkReleasedAgentWidensNoKey(h, job)
+	}
 
 	// A rollback does not wait for sessions. The new agent therefore has to work with the
 	// session host of the released version, which runs this session.
