@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -92,6 +93,9 @@ func (h *Host) makeDisk(ctx context.Context) error {
 		if err := h.spec.Prepare(h.root()); err != nil {
 			return fmt.Errorf("cannot prepare host %s: %w", h.spec.Name, err)
 		}
+	}
+	if err := h.makeImages(ctx); err != nil {
+		return fmt.Errorf("cannot make the disks of host %s: %w", h.spec.Name, err)
 	}
 	return nil
 }
@@ -208,13 +212,8 @@ func (h *Host) makeAccount(a Account) error {
 	if err := os.MkdirAll(home, 0o755); err != nil {
 		return err
 	}
-	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
-	if a.NoExec {
-		flags |= unix.MS_NOEXEC
-	}
-	data := fmt.Sprintf("size=%d,mode=0700,uid=%d,gid=%d", a.HomeBytes, a.UID, a.UID)
-	if err := unix.Mount("fleetlab-home", home, "tmpfs", flags, data); err != nil {
-		return fmt.Errorf("cannot mount home: %w", err)
+	if err := h.ownHome(a, home); err != nil {
+		return err
 	}
 	keys := h.spec.AuthorizedKeys
 	if !h.spec.NoLabKey {
@@ -255,6 +254,22 @@ func (h *Host) makeAccount(a Account) error {
 		return nil
 	}
 	return h.replace("var/lib/systemd/linger/"+a.Name, "", 0o644)
+}
+
+// ownHome gives the empty home directory to the account. Without a Layout, it becomes a file system of its own.
+func (h *Host) ownHome(a Account, home string) error {
+	if h.spec.Layout != "" {
+		return errors.Join(os.Chmod(home, 0o700), os.Chown(home, a.UID, a.UID))
+	}
+	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
+	if a.NoExec {
+		flags |= unix.MS_NOEXEC
+	}
+	data := fmt.Sprintf("size=%d,mode=0700,uid=%d,gid=%d", a.HomeBytes, a.UID, a.UID)
+	if err := unix.Mount("fleetlab-home", home, "tmpfs", flags, data); err != nil {
+		return fmt.Errorf("cannot mount home: %w", err)
+	}
+	return nil
 }
 
 // setLine writes a line to a file such as /etc/passwd. The first field is a name. A line with the

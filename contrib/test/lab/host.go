@@ -27,6 +27,7 @@ type Host struct {
 	dir      string
 	cgroups  []string
 	hostKeys []string
+	images   []image // empty without a Layout
 
 	mu     sync.Mutex
 	boot   *boot
@@ -223,9 +224,14 @@ func (h *Host) Reboot(ctx context.Context) error {
 // PowerOff shuts the host down cleanly and waits until it is off.
 func (h *Host) PowerOff(ctx context.Context) error { return h.stop(ctx, signalPowerOff) }
 
-// PowerCut kills all processes of the host at once. Written files are kept, even if they
-// were not synced.
-func (h *Host) PowerCut(ctx context.Context) error { return h.stop(ctx, syscall.SIGKILL) }
+// PowerCut kills all processes of the host at once. The directories of the host's Layout lose what was not
+// flushed. All other files are kept.
+func (h *Host) PowerCut(ctx context.Context) error {
+	if err := h.stop(ctx, syscall.SIGKILL); err != nil {
+		return err
+	}
+	return h.cutImages(ctx)
+}
 
 // Suspend freezes all processes of the host until Resume is called. The host's clocks continue,
 // including the monotonic clock.

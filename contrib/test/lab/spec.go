@@ -39,6 +39,9 @@ type HostSpec struct {
 	// From contains the names of the hosts that can reach this one. They must already exist in
 	// the same lab.
 	From []string
+	// Layout puts the directories that an installation writes to on ext4, so that PowerCut loses what was not
+	// flushed. Homes must be below /home, and HomeBytes and NoExec have no effect. See NeedPowerCuts.
+	Layout Layout
 	// Prepare changes the host's disk before the first boot. root is the host's root directory.
 	// Files below /run and /tmp are not visible, because the host mounts its own directories there.
 	Prepare func(root string) error
