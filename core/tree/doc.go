@@ -22,11 +22,13 @@
 //     temporary file after the last block. If this replaces a file, the new file is
 //     flushed to disk before the rename, and gets the old file's mode, owner and
 //     attributes.
+//   - A finished copy survives a power cut. The receiver flushes once, after the last file and before it reports
+//     the result.
 //   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
 //     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
 //     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
 //     The next attempt also skips finished files that have the same size and the same modification time in
-//     nanoseconds.
+//     nanoseconds, unless they are older than the receiving process.
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
 //   - The sender skips and reports a file that changes while it is being read.

@@ -50,10 +50,11 @@ type Receiver struct {
 	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
 
 	// Only the goroutine that calls Run uses these fields.
-	batch  []smallJob      // small files that have not been given to a writer yet
-	work   chan []smallJob // small files for the writers
-	blocks chan blockJob   // blocks from the main lane, for the writers
-	frames chan []byte     // free buffers for Block frames
+	batch   []smallJob      // small files that have not been given to a writer yet
+	work    chan []smallJob // small files for the writers
+	blocks  chan blockJob   // blocks from the main lane, for the writers
+	frames  chan []byte     // free buffers for Block frames
+	written fileSystems     // the file systems to flush at the end
 
 	mu       sync.Mutex
 	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
@@ -79,6 +80,7 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	ctx, end := context.WithCancelCause(ctx)
 	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, main: newLane(ctx, conn), dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
 	r.settled = sync.NewCond(&r.mu)
+	r.written = fileSystems{}
 	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true}
 	return r
 }
@@ -179,6 +181,7 @@ func (r *Receiver) Run() (Result, error) {
 		l.close()
 	}
 	r.tidy()
+	r.written.close()
 	return r.result, err
 }
 
@@ -219,7 +222,7 @@ func (r *Receiver) receive() error {
 		}
 		if t == Over {
 			r.placeBatch()
-			return r.finish()
+			return r.finishAndFlush()
 		}
 		if err := r.handle(t, p); err != nil {
 			if e := new(wire.Refusal); !errors.As(err, &e) && !errors.Is(err, ErrMalformed) {
@@ -228,6 +231,19 @@ func (r *Receiver) receive() error {
 			r.giveUp(err)
 		}
 	}
+}
+
+// finishAndFlush returns nil only if the whole copy is on the disk.
+func (r *Receiver) finishAndFlush() error {
+	if err := r.finish(); err != nil {
+		return err
+	}
+	if err := r.flush(); err != nil {
+		failure := refusal(err, r.dst.path)
+		r.giveUp(failure)
+		return failure
+	}
+	return nil
 }
 
 // finish waits until the remaining blocks have arrived on all lanes and the writers are done.

@@ -99,6 +99,9 @@ func (r *Receiver) dir(p []byte) error {
 	default:
 		d.fd, d.kept, failed = r.makeDir(up.fd, name, f.mode)
 		d.fresh = !d.kept && !r.o.Again
+		if failed == nil && !d.fresh { // only a directory that existed before can be a mount point
+			failed = r.written.add(d.fd)
+		}
 	}
 	r.mu.Lock()
 	if f.id != r.lastDir+1 || len(r.dirs) >= maxDirs {

@@ -74,7 +74,7 @@ func (r *Receiver) large(p []byte) error {
 		return r.verdict(f.id, Refused, 0)
 	}
 	old, err := replaceable(d.fd, name)
-	if err == nil && r.o.Again && old != nil && old.Size == f.size && mtimeOf(old) == f.mtime {
+	if err == nil && r.o.Again && old != nil && old.Size == f.size && mtimeOf(old) == f.mtime && writtenSinceStart(old) {
 		r.mu.Lock()
 		r.result.Files++
 		r.result.Bytes += f.size

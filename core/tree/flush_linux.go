@@ -1,0 +1,9 @@
+package tree
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+func flushFileSystem(dir *os.File) error { return unix.Syncfs(int(dir.Fd())) }
