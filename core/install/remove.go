@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/wire"
@@ -148,7 +149,10 @@ func (inst *installation) unregister(ctx context.Context) (bool, string, error) 
 			return false, "", err
 		}
 	}
-	return false, rendered.Unit, s.Manager.Reload(ctx, s.Host, s.Spec)
+	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
+		return false, "", err
+	}
+	return false, rendered.Unit, register.Flush(ctx, inst.remote)
 }
 
 // removeFiles removes the files of the installation. Sessions that still run keep their
@@ -162,7 +166,7 @@ func (inst *installation) removeFiles(ctx context.Context) (bool, string, error)
 	if path.Base(path.Dir(inst.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(inst.dirs.Runtime), "fleet-agent-") {
 		inst.dirs.Runtime = inst.dirs.Data
 	}
-	s := ssh.Script{Args: []string{inst.dirs.Data, inst.dirs.Runtime, fallback}, Body: ownFallback + `
+	s := ssh.Script{Args: []string{inst.dirs.Data, inst.dirs.Runtime, fallback}, Body: ownFallback + flushing + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 rm -rf -- "$1" "$2" 2>/dev/null || {
   # Some directories, such as those of Go's module cache, are not writable for their owner.
@@ -170,8 +174,9 @@ rm -rf -- "$1" "$2" 2>/dev/null || {
   rm -rf -- "$1" "$2" || exit 1
 }
 [ -z "$3" ] || rm -rf -- "$3" 2>/dev/null
-rmdir -- "$(dirname "$1")" 2>/dev/null
-true`}
+p=$(dirname "$1")
+! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
+[ ! -d "$p" ] || flush "$p"`}
 	if _, err := inst.remote.RunOK(ctx, inst.scope == place.System, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.dirs.Data, err)
 	}

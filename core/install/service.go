@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,8 +17,16 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// service registers agentd and starts it, unless a person stopped it.
+// service registers agentd, starts it, and flushes the disks. It also flushes after a failure, because the service of
+// an agent that is stopped or slow to start stays registered.
 func (op *installer) service(ctx context.Context) (bool, string, error) {
+	skipped, detail, err := op.registerAndStart(ctx)
+	flushErr := register.Flush(ctx, op.inst.remote)
+	return skipped, detail, cmp.Or(err, flushErr)
+}
+
+// registerAndStart registers agentd and starts it, unless a person stopped it.
+func (op *installer) registerAndStart(ctx context.Context) (bool, string, error) {
 	inst := op.inst
 	s := inst.agentService()
 	if err := s.SettleName(ctx, inst.remote, inst.record); err != nil {

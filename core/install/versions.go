@@ -41,7 +41,8 @@ func (inst *installation) setPrevious(ctx context.Context, id string) error {
 	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data, id}, Body: swapping + `
 set -e
 cd "$1"
-if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi`})
+if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi
+flush .`})
 	if err != nil {
 		return fmt.Errorf("cannot set the previous version on the machine: %w", err)
 	}

@@ -43,11 +43,12 @@ chmod "$2" "$t"
 if [ -f "$1" ] && [ ! -L "$1" ] && cmp -s "$t" "$1"; then echo same; exit 0; fi
 sync "$t" 2>/dev/null || sync
 mv -f "$t" "$1"
+sync "$d" 2>/dev/null || sync
 echo changed`
 
 // WriteFile atomically replaces a file, optionally as root, and reports whether the content changed. It
-// creates missing directories, then writes, syncs and renames a temporary file. It tries up to three times,
-// because agentd removes all temporary files when it starts, including ones still being written.
+// creates missing directories, writes, syncs and renames a temporary file, and syncs the directory. It tries up to
+// three times, because agentd removes all temporary files when it starts, including ones still being written.
 func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
 	if len(content) > maxInput || len(content) == 0 {
 		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have between 1 and %d bytes", p, len(content), maxInput)
@@ -77,9 +78,17 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 	return strings.TrimSpace(string(r.Stdout)) == "changed", nil
 }
 
-// Remove removes files and ignores those that are missing.
+// remove is the script that Remove runs.
+const remove = `
+for f; do
+  [ -e "$f" ] || [ -L "$f" ] || continue
+  rm -f -- "$f" || exit 1
+  sync "$(dirname "$f")" 2>/dev/null || sync
+done`
+
+// Remove removes files and syncs their directories. It ignores files that are missing.
 func (h *Remote) Remove(ctx context.Context, root bool, paths ...string) error {
-	if _, err := h.RunOK(ctx, root, Script{Args: paths, Body: `exec rm -f -- "$@"`}); err != nil {
+	if _, err := h.RunOK(ctx, root, Script{Args: paths, Body: remove}); err != nil {
 		return fmt.Errorf("cannot remove files on the machine: %w", err)
 	}
 	return nil

@@ -13,6 +13,7 @@ package register
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -140,7 +141,9 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if err := s.SettleName(ctx, h, record); err != nil {
 		return wire.Registered{}, err
 	}
-	return register(ctx, s)
+	doc, err := register(ctx, s)
+	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
+	return doc, cmp.Or(err, flushErr)
 }
 
 // OwnPlugins returns a catalog of the plugins in this program's directory, for the installation in `data`. Call

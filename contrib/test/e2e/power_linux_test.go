@@ -1,0 +1,183 @@
+package e2e
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/wire"
+)
+
+// TestPowerCutLosesNothingThatWasReported cuts the power right after each command. It waits for the machine without an
+// SSH login, which would start the user manager and hide a lost linger file.
+func TestPowerCutLosesNothingThatWasReported(t *testing.T) { // R6
+	t.Parallel()
+	for _, layout := range []lab.Layout{lab.OneDisk, lab.SeparateDisks} {
+		t.Run(string(layout), func(t *testing.T) {
+			t.Parallel()
+			lab.NeedPowerCuts(t)
+			w := newWorld(t)
+			accounts := []lab.Account{{Name: "dana", NoLinger: true}, {Name: "erin", NoLinger: true}}
+			p := outages{w, w.host(lab.HostSpec{Layout: layout, Accounts: accounts})}
+			p.sh(p.h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana")
+			p.afterUnflushedWrite()
+			p.afterInstall()
+			p.afterUpdate()
+			p.afterRotation()
+			p.afterSigners()
+			p.afterOrder()
+			p.afterCopies()
+			p.afterStop()
+			p.afterEnroll()
+			p.afterUninstall()
+		})
+	}
+}
+
+// outages cuts the power of one host, again and again.
+type outages struct {
+	*world
+	h *lab.Host
+}
+
+// cut cuts the power, waits until the plane misses the machines, and boots the host. A machine that is present
+// afterwards has therefore checked in since the boot.
+func (p outages) cut(machines ...string) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.t.Context(), hangAfter)
+	defer cancel()
+	if err := p.h.PowerCut(ctx); err != nil {
+		p.t.Fatal(err)
+	}
+	for _, name := range machines {
+		p.poll(name+" to be absent", func() error {
+			if m := p.show(name); m.Presence == wire.Present {
+				return fmt.Errorf("it is %s", m.Presence)
+			}
+			return nil
+		})
+	}
+	if err := p.h.Start(ctx); err != nil {
+		p.t.Fatal(err)
+	}
+	for _, name := range machines {
+		p.present(name)
+	}
+}
+
+// afterUnflushedWrite shows that the cut loses data. A sync of another program on this computer can save the file, so
+// one loss in a few attempts is enough.
+func (p outages) afterUnflushedWrite() {
+	for range 5 {
+		p.sh(p.h, "dana", "rm -f unflushed; sync -f .; echo text >unflushed")
+		p.cut()
+		if p.sh(p.h, "dana", "cat unflushed 2>/dev/null; true") != "text\n" {
+			return
+		}
+	}
+	p.t.Fatal("the power cut keeps a file that was not flushed")
+}
+
+func (p outages) afterInstall() {
+	p.install(p.h, "dana", "box")
+	p.install(p.h, "erin", "by-cron", "--service-manager", "plain")
+	p.cut("box", "by-cron")
+}
+
+func (p outages) afterUpdate() {
+	next := p.otherArtifact("9.0.0", p.agentdVersion("9.0.0"))
+	p.with(next, func() { p.must("fleet", "update", "box") })
+	p.cut("box")
+	p.runs("box", "9.0.0")
+	if held := p.sh(p.h, "dana", "cat "+dataGlob+"/held 2>/dev/null; true"); held != "" {
+		p.t.Errorf("after the update, automatic updates skip %s", held)
+	}
+}
+
+func (p outages) afterRotation() {
+	p.must("fleet", "rotate", "box", "--wait")
+	p.cut("box")
+}
+
+func (p outages) afterSigners() {
+	key := strings.Fields(p.must("fleet", "signers", "ls", "box"))[4]
+	p.must("fleet", "signers", "rm", "box", "--key", key)
+	p.cut("box")
+	p.fails(255, "refused (signer_unknown)", "order", "submit", "box", "--wait", "--", "true")
+	p.must("fleet", "signers", "add", "box")
+	p.cut("box")
+}
+
+func (p outages) afterOrder() {
+	p.must("fleet", "order", "submit", "box", "--id", "once", "--wait", "--", "sh", "-c", "echo ran >>/var/tmp/runs; echo kept")
+	p.cut("box")
+	if out := p.must("fleet", "order", "output", "once"); out != "kept\n" {
+		p.t.Errorf("the order's output is %q after the cut", out)
+	}
+	p.must("fleet", "order", "submit", "box", "--wait", "--", "true")
+	if runs := p.sh(p.h, "dana", "cat /var/tmp/runs"); runs != "ran\n" {
+		p.t.Errorf("want one run of the order, got %q", runs)
+	}
+}
+
+// afterCopies copies a tree and a single file, which are flushed in different ways.
+func (p outages) afterCopies() {
+	tree := filepath.Join(p.dir, "tree")
+	if err := os.Mkdir(tree, 0o755); err != nil {
+		p.t.Fatal(err)
+	}
+	sums := map[string]string{}
+	for name, size := range map[string]int{"small": 100, "large": 2 << 20} {
+		content := make([]byte, size)
+		rand.Read(content)
+		if err := os.WriteFile(filepath.Join(tree, name), content, 0o644); err != nil {
+			p.t.Fatal(err)
+		}
+		sums[name] = fmt.Sprintf("%x  -\n", sha256.Sum256(content))
+	}
+	check := func(path, name string) {
+		if got := p.sh(p.h, "dana", "cat "+path+" | sha256sum"); got != sums[name] {
+			p.t.Errorf("the copy %s has other content after the cut", path)
+		}
+	}
+	p.must("fleet", "cp", "-r", tree, "box:tree")
+	p.cut("box")
+	check("tree/small", "small")
+	check("tree/large", "large")
+	p.must("fleet", "cp", tree+"/large", "box:single")
+	p.cut("box")
+	check("single", "large")
+}
+
+func (p outages) afterStop() {
+	p.must("fleet", "stop", "box")
+	p.cut()
+	p.sh(p.h, "dana", "test -e "+dataGlob+"/latch")
+	p.must("fleet", "start", "box")
+	p.cut("box")
+}
+
+// afterEnroll enrolls root, whose service is in system scope.
+func (p outages) afterEnroll() {
+	p.carry(p.h, "root")
+	e := p.enroll(p.h, "root")
+	p.must("fleet", "approve", p.enrollStatus(p.h, "root", "waiting").Code, "--yes", "--name", "kiosk")
+	if err := <-e.done; err != nil {
+		p.t.Fatalf("cannot enroll: %v: %s", err, p.sh(p.h, "root", "cat enroll.err"))
+	}
+	p.cut("kiosk")
+}
+
+func (p outages) afterUninstall() {
+	p.must("fleet", "uninstall", "box")
+	p.cut()
+	if left := p.sh(p.h, "dana", "find . -name 'fleet-agent*'"); left != "" {
+		p.t.Errorf("the cut brought back:\n%s", left)
+	}
+}
