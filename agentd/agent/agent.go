@@ -3,7 +3,8 @@
 // agentd exits in only five cases (R29): it is stopped explicitly, it hands over to another program in a
 // restart or update, it must pick up new groups (see AwaitsGroups), it receives a signal, or a new installation
 // has replaced its data directory. A refusal from the plane, an error, a full disk, a missing network or a
-// missing socket directory never makes it exit. It reports such a state and tries again.
+// missing socket directory never makes it exit. It reports such a state and tries again. If it hangs, it crashes
+// on purpose (see heartbeat).
 //
 // On an explicit stop, agentd creates the latch, sends the plane a final check that reports `stopping`, and
 // exits. The final check has its own deadline. Some service managers do not check the latch and would start
@@ -154,6 +155,8 @@ var ErrHandoff = errors.New("restart")
 
 // Run runs the agent until an explicit stop, a restart, an update or a signal (R29).
 func (a *Agent) Run(ctx context.Context) (err error) {
+	pings, stopHeartbeat := a.startHeartbeat()
+	defer stopHeartbeat()
 	unlock, err := a.lock(ctx)
 	if err != nil {
 		return err
@@ -187,6 +190,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx) })
 	wg.Go(func() { a.uploads.Run(rctx) })
+	wg.Go(func() { a.keepGuard(rctx) })
 	defer func() {
 		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
 		cancel()
@@ -205,8 +209,6 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		}
 	}()
 
-	beat := time.NewTicker(a.watchdog())
-	defer beat.Stop()
 	recheck := time.NewTicker(recheckEvery)
 	defer recheck.Stop()
 	for {
@@ -214,8 +216,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		select {
 		case <-ctx.Done():
 			next = action{kind: actionStop, reason: wire.ReasonSignal}
-		case <-beat.C:
-			a.notify(daemon.SdNotifyWatchdog)
+		case <-pings:
+			a.body() // takes the locks that a check needs, so that a deadlock on one of them stops the heartbeat
 			continue
 		case <-recheck.C:
 			if a.replaced() {
@@ -430,6 +432,9 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.unwritable.Load(); b != nil {
 		out = append(out, *b)
 	}
+	if b := a.returnBlocker(); b != nil {
+		out = append(out, *b)
+	}
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}
@@ -489,14 +494,6 @@ func (a *Agent) notify(state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		a.Log.Debug("cannot notify the service manager", "error", err)
 	}
-}
-
-// watchdog returns the time between watchdog notifications: half the service manager's timeout.
-func (a *Agent) watchdog() time.Duration {
-	if d, err := daemon.SdWatchdogEnabled(false); err == nil && d > 0 {
-		return d / 2
-	}
-	return time.Hour
 }
 
 func clip(s string, n int) string {

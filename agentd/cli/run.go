@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/guard"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/printable"
 )
@@ -85,7 +86,10 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	os.Unsetenv(socketsEnv)
 	err = a.Run(ctx)
 	switch {
+	case err == nil:
+		guard.NoteExit(d.Data)
 	case errors.Is(err, agent.ErrHandoff):
+		guard.ForgetCrashes(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
 		os.Setenv(childrenEnv, bequeathed(append(a.Children, oversee(d, a.Trial, log)...)))

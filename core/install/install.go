@@ -143,10 +143,13 @@ func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	if op.trial {
+	// Even without a trial, the check can come from the former version, if the guard has returned to it.
+	if op.trial || op.former != "" {
 		if err := op.inst.makeCurrent(ctx, op.version); err != nil {
 			return false, "", err
 		}
+	}
+	if op.trial {
 		op.inst.setHeld(ctx, "")
 	}
 	if op.former != "" {

@@ -122,7 +122,14 @@ func (l Local) update(ctx context.Context, p *progress, art *artifact.Artifact) 
 	default:
 		_, err = requestedUpdate(p, inst, art).run(ctx)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	// No restart follows, because it would give the service the environment of this command.
+	if _, err := inst.refreshService(ctx); err != nil {
+		inst.noteUnguarded(err)
+	}
+	return nil
 }
 
 // prepareSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/guard"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
@@ -31,10 +32,13 @@ func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error
 		return doc, err
 	}
 	changed, err := requestedUpdate(m.progress, m.inst, art).run(ctx)
-	if !changed {
+	if changed {
+		err = m.recordVersion(ctx, art.ID)
+	}
+	if err != nil {
 		return doc, err
 	}
-	return doc, m.recordVersion(ctx, art.ID)
+	return doc, m.inst.guardAfterUpdate(ctx)
 }
 
 // ErrNothing means that there is no newer version for the machine.
@@ -135,6 +139,10 @@ func repairingUpdate(p *progress, inst *installation, art *artifact.Artifact) *u
 // run installs the artifact. `changed` is true only if the machine has switched to it.
 func (op *updater) run(ctx context.Context) (changed bool, err error) {
 	if op.isDone(ctx) {
+		// The machine has the version that is wanted, so a return to it needs no more attention.
+		if err := op.inst.remote.Remove(ctx, false, path.Join(op.inst.dirs.Data, guard.ReturnLink)); err != nil {
+			return false, err
+		}
 		op.progress.doc.Artifact = &wire.InstallArtifact{Version: op.art.Manifest.Version, SHA256: op.art.ID}
 		return false, op.progress.step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 	}

@@ -87,6 +87,7 @@ const (
 	FactsFile          = "facts.json" // what agentd tells its probes
 	FactsDir           = "facts.d"    // files with K=V lines, which the machine reports to the plane
 	HeldFile           = "held"       // names a failed or rolled-back version, which automatic updates skip
+	GuardFile          = "guard"      // the script that the service runs around agentd; see package guard
 	ListenFile         = "listen"     // the loopback address of the agent's API, if it has one
 )
 

@@ -79,6 +79,15 @@ type Spec struct {
 // example over NFS. Only an installation in ScopeUser has this file.
 func (s Spec) SharedHomeFile() string { return path.Join(path.Dir(s.Latch), "shared") }
 
+// GuardFile returns the path of a shell script that takes the machine back to its previous version if the agent's
+// program is damaged or keeps crashing. A service should run it with /bin/sh, as the service's account:
+//
+//   - before each start of Argv, with the argument "starting";
+//   - if it can, after each end, with "ended" and the exit code or the name of the signal, such as KILL.
+//
+// The service must start the agent even if the script is missing or fails.
+func (s Spec) GuardFile() string { return path.Join(path.Dir(s.Latch), "guard") }
+
 // Detection is the result of ServiceManager.Detect.
 type Detection struct {
 	Score          int     // from 0 (cannot run the agent) to 100 (the system's native service manager)

@@ -60,7 +60,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.BoolVar(&o.local.NoDowngrade, "no-downgrade", false, "refuse an older version")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
-		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | check-uninstall | uninstall")
+		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | refresh | check-uninstall | uninstall")
 		return fault.Usage
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -97,6 +97,8 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 		return o.local.CheckUninstall(ctx, o.acceptLostWork)
 	case "uninstall":
 		return o.local.Uninstall(ctx, o.acceptLostWork)
+	case "refresh":
+		return nil, o.local.Refresh(ctx)
 	case "rollback":
 		return o.local.Rollback(ctx)
 	case "switch": // the version directory exists already

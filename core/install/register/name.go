@@ -93,11 +93,15 @@ func (s *Service) ownsFiles(ctx context.Context, h sdk.Host) (bool, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
-		// Search only for this part of the data directory's path, because a service file may contain the rest in
-		// escaped form.
-		if bytes.Contains(have, []byte("fleet-agent/"+path.Base(s.Spec.DataDir)+"/")) {
+		if mentions(have, s.Spec.DataDir, "") {
 			return true, nil
 		}
 	}
 	return len(rendered.Files) == 0, nil
+}
+
+// mentions reports whether a service file has a path that begins with `name` in the data directory. It searches only
+// for the end of the directory's path, because the file may contain the rest in escaped form.
+func mentions(file []byte, data, name string) bool {
+	return bytes.Contains(file, []byte("fleet-agent/"+path.Base(data)+"/"+name))
 }

@@ -168,6 +168,9 @@ func (s *Service) Register(ctx context.Context) (r Registration, err error) {
 	if err := MakeLogDir(ctx, s.Host, s.Spec); err != nil {
 		return r, err
 	}
+	if err := s.writeGuard(ctx); err != nil {
+		return r, err
+	}
 	for _, f := range rendered.Files {
 		changed, err := s.Write(ctx, f)
 		if err != nil {

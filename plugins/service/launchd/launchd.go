@@ -109,7 +109,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		return sdk.Rendered{}, err
 	}
 	j := job{
-		Label: Label(s), ProgramArguments: s.Argv, RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
+		Label: Label(s), ProgramArguments: guarded(s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
 		ThrottleInterval: 10, AbandonProcessGroup: true,
 		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
@@ -138,6 +138,12 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	return out, nil
 }
 
+// guarded returns a command that runs the guard and then becomes the agent, because launchd has no command that runs
+// before a job. No shell stays, so launchd signals the agent itself.
+func guarded(s sdk.Spec) []string {
+	return append([]string{"/bin/sh", "-c", `/bin/sh "$0" starting; exec "$@"`, s.GuardFile()}, s.Argv...)
+}
+
 func check(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
@@ -159,7 +165,7 @@ func check(s sdk.Spec) error {
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
 		return bad("the path of the program is not absolute")
 	}
-	for _, v := range append([]string{s.LogFile}, s.Argv...) {
+	for _, v := range append([]string{s.LogFile, s.Latch}, s.Argv...) {
 		// XML 1.0 does not allow U+FFFE, U+FFFF or most control characters.
 		if !utf8.ValidString(v) || strings.ContainsFunc(v, func(r rune) bool { return r < 0x20 || r == 0x7f || r == 0xfffe || r == 0xffff || r == utf8.RuneError }) {
 			return bad("a property list cannot contain %q", v)

@@ -42,7 +42,7 @@ pid() { p=$(cat "$run.pid" 2>/dev/null) && alive "$p" && echo "$p"; }
 start() {
 	pid >/dev/null && return 0
 	plistutil -i "$(cat "$run.loaded")" -f bin -o "$run.bin" && plistutil -i "$run.bin" -f xml -o "$run.xml" || exit 1
-	sed -n '/<key>ProgramArguments/,/<\/array>/s/.*<string>\(.*\)<\/string>.*/"\1"/p' "$run.xml" | tr '\n' ' ' >"$run.argv"
+	sed -n '/<key>ProgramArguments/,/<\/array>/s/.*<string>\(.*\)<\/string>.*/\1/p' "$run.xml" | sed "s/.*/'&'/" | tr '\n' ' ' >"$run.argv"
 	eval "set -- $(cat "$run.argv")"
 	"$@" </dev/null >/dev/null 2>&1 &
 	echo $! >"$run.pid"
@@ -146,6 +146,21 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 	}
 }
 
+func TestJobRunsGuardAndThenAgent(t *testing.T) { // R29
+	for guard, want := range map[string]string{`echo "guard $1"`: "guard starting\nan agent\n", "exit 1": "an agent\n", "(damaged": "an agent\n"} {
+		s := example()
+		s.Latch = filepath.Join(t.TempDir(), "latch")
+		s.Argv = []string{"/bin/echo", "an agent"}
+		if err := os.WriteFile(s.GuardFile(), []byte(guard), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		argv := guarded(s)
+		if out, err := exec.Command(argv[0], argv[1:]...).Output(); err != nil || string(out) != want {
+			t.Errorf("guard %q: got %q, %v, want %q", guard, out, err, want)
+		}
+	}
+}
+
 func TestParsePrint(t *testing.T) {
 	for out, want := range map[string]sdk.State{
 		"gui/501/x = {\n\tstate = running\n\tpid = 7\n\tendpoint = {\n\t\tstate = idle\n\t}\n}": sdk.StateRunning,
@@ -178,7 +193,7 @@ func FuzzPropertyList(f *testing.F) {
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatalf("%v in\n%s", err, r.Files[0].Content)
 		}
-		if !slices.Equal(got.ProgramArguments, s.Argv) {
+		if !slices.Equal(got.ProgramArguments, guarded(s)) {
 			t.Fatalf("got %q, want %q", got.ProgramArguments, s.Argv)
 		}
 	})

@@ -86,6 +86,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("state=%s", quote(path.Join(s.DataDir, "service", s.Name)))
 	line("log=%s", quote(s.LogFile))
 	line("latch=%s", quote(s.Latch))
+	line("guard=%s", quote(s.GuardFile()))
 	line("stop_s=%d", max(1, int(s.StopTimeout/time.Second)))
 	line("agent() {")
 	words := make([]string, len(s.Argv))

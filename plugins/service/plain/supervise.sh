@@ -92,6 +92,12 @@ pause() { # a sleep that a signal ends
 	wait $!
 }
 
+# run_guard runs the script that returns to the previous version if the agent keeps
+# crashing. Its result does not matter.
+run_guard() {
+	[ ! -f "$guard" ] || /bin/sh "$guard" "$@" </dev/null >>"$log" 2>&1
+}
+
 supervise() {
 	claim || exit 0
 	child='' stopping='' delay=1
@@ -104,6 +110,8 @@ supervise() {
 		# This uses true because a failed redirection of the colon command would end
 		# the shell.
 		[ -w "$log" ] || true >>"$log" 2>/dev/null || log=/dev/null
+		run_guard starting
+		[ -z "$stopping" ] || break
 		began=$(date +%s)
 		{
 			umask "$caller_umask"
@@ -122,6 +130,7 @@ supervise() {
 		owner || exit 0
 		rm -f "$state.child"
 		echo "$code" >"$state.exit"
+		run_guard ended "$code"
 		[ "$code" -ne 0 ] || break
 		[ -z "$stopping" ] || break
 		if [ $(($(date +%s) - began)) -ge 60 ]; then delay=1; fi

@@ -38,6 +38,10 @@ func escapeInstance(s string) string {
 // architectures maps values of GOARCH to their names in systemd.unit(5).
 var architectures = map[string]string{"amd64": "x86-64", "arm64": "arm64"}
 
+// watchdogSeconds is how long systemd waits for a heartbeat of the agent. Every version of agentd sends one. systemd
+// does not count the time of a suspend.
+const watchdogSeconds = 180
+
 // Render returns the unit file. It refuses a spec that a unit file cannot express
 // exactly.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
@@ -73,6 +77,14 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	} else {
 		line("ExecStart=%s", execStart(s.Argv))
 	}
+	// The "-" makes systemd ignore a guard that fails. Each ${…} is one argument, even if it is empty.
+	guard := []string{"/bin/sh", s.GuardFile()}
+	if s.Scope == sdk.ScopeSystem {
+		guard = throughEnv(guard)
+	}
+	line("ExecStartPre=-%s starting", execStart(guard))
+	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStart(guard))
+	line("WatchdogSec=%d", watchdogSeconds)
 	line("Restart=always")
 	line("RestartSec=2")
 	line("KillMode=process")

@@ -9,6 +9,9 @@
 //   - Restart=always together with ConditionPathExists=! restarts the agent after any
 //     failure, but not after a person has stopped it.
 //
+// WatchdogSec restarts an agent that hangs. ExecStartPre and ExecStopPost run the guard (see sdk.Spec.GuardFile), which
+// therefore needs no process while the agent runs.
+//
 // Only Status shows whether a start worked: systemctl start exits with 0 if the
 // condition of the unit is false, and with 1 if the start is slow.
 //

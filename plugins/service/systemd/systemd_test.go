@@ -111,16 +111,18 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 		s.Scope = scope
 		r := render(t, s)
 		unit := string(r.Files[0].Content)
+		guard := map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + "/bin/sh " + s.DataDir + "/guard"
 		for _, line := range []string{
 			"Type=notify", "KillMode=process", "Delegate=yes", "Restart=always", "StartLimitIntervalSec=0",
 			"TimeoutStopSec=20", "TimeoutStartSec=30", "ConditionPathExists=!" + s.Latch,
 			"ExecStart=" + map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + strings.Join(s.Argv, " "),
+			"WatchdogSec=180", "ExecStartPre=-" + guard + " starting", "ExecStopPost=-" + guard + " ended ${EXIT_STATUS} ${SERVICE_RESULT}",
 		} {
 			if !strings.Contains(unit, "\n"+line+"\n") {
 				t.Errorf("%s: no line %q in\n%s", scope, line, unit)
 			}
 		}
-		for _, word := range []string{"OOMPolicy", "PrivateTmp", "Environment", "WatchdogSec"} {
+		for _, word := range []string{"OOMPolicy", "PrivateTmp", "Environment"} {
 			if strings.Contains(unit, word) {
 				t.Errorf("%s: %s in\n%s", scope, word, unit)
 			}

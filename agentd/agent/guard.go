@@ -1,0 +1,86 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/guard"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	// trialPoll is how often a version on trial looks whether it has become current.
+	trialPoll = 2 * time.Second
+	// refreshTimeout limits the rewriting of the service files, including the wait for an update to end.
+	refreshTimeout = 5 * time.Minute
+)
+
+// keepGuard repairs the guard's script, and adds the guard to a service that was started without it. An older fleet,
+// or an order that an older agent runs, installs this version but leaves the service files as they are. A version on
+// trial changes nothing.
+func (a *Agent) keepGuard(ctx context.Context) {
+	installed := filepath.Base(filepath.Dir(a.programs)) == place.VersionsDir
+	if a.record.Manager == "" || !installed {
+		return
+	}
+	for !a.isCurrent() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(trialPoll):
+		}
+	}
+	if err := guard.Repair(a.Dirs.Data); err != nil {
+		a.Log.Warn("cannot write the guard's script", "error", err)
+		return
+	}
+	needsRoot := a.record.Scope == place.System && os.Geteuid() != 0
+	if guard.Active(a.Dirs.Data) || needsRoot || !guard.RunBy(a.record.Manager) {
+		return
+	}
+	refresh, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(refresh, filepath.Join(a.programs, artifact.Plugins), "maintain", "--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "refresh")
+	cmd.Env = a.Account.Environ(a.Getenv)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 2 * time.Second
+	if out, err := cmd.Output(); err != nil && ctx.Err() == nil {
+		a.Log.Warn("cannot add the guard to the service; fleet install adds it", "error", err, "output", clip(string(out), 512))
+	}
+}
+
+// isCurrent reports whether this process runs the version that the link `current` names.
+func (a *Agent) isCurrent() bool {
+	to, err := os.Readlink(filepath.Join(a.Dirs.Data, place.CurrentLink))
+	return err == nil && filepath.Base(to) == filepath.Base(a.programs)
+}
+
+// returnBlocker returns a warning if this version runs because the guard has left another one.
+func (a *Agent) returnBlocker() *wire.Blocker {
+	r := guard.LastReturn(a.Dirs.Data)
+	if r == nil || !a.isCurrent() {
+		return nil
+	}
+	left := r.From
+	previous := filepath.Join(a.Dirs.Data, place.PreviousLink)
+	if to, _ := os.Readlink(previous); strings.HasPrefix(filepath.Base(to), r.From) {
+		left = cmp.Or(enroll.VersionIn(previous), left)
+	}
+	b := &wire.Blocker{Code: "version_failed", Severity: wire.SeverityWarn,
+		Detail: "version " + left + " kept crashing, so the machine returned to version " + a.Version,
+		Remedy: "look for the cause in the service's log, then run fleet update MACHINE with a version that works"}
+	if r.Damaged {
+		b.Detail = "the program of version " + left + " is damaged, so the machine returned to version " + a.Version
+		b.Remedy = "check the machine's disk, then run fleet update MACHINE"
+	}
+	return b
+}

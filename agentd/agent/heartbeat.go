@@ -1,0 +1,129 @@
+package agent
+
+import (
+	"context"
+	"os"
+	"runtime/debug"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"fleet.example/fleet/core/durable"
+)
+
+const (
+	// beatEvery is the longest time between two heartbeats of a working agent.
+	beatEvery = 30 * time.Second
+	// hungAfter is how many heartbeats in a row agentd misses before it ends itself. Each takes two intervals, so
+	// systemd's watchdog acts first where there is one.
+	hungAfter = 4
+)
+
+// heartbeat decides whether the agent is hung (R29).
+//
+// The invariant: a heartbeat is missed only if the main loop does not answer although the disk does. A restart cannot
+// help an agent that waits for its disk, and would end the checks that report the machine as present (R17). The
+// heartbeat counts rounds and reads no clock, so a suspend of any length costs at most one round.
+type heartbeat struct {
+	every time.Duration
+	loop  chan<- struct{} // the main loop receives from it whenever it is free
+	disk  func()          // returns once the disk has answered, with or without an error
+	beat  func()
+	hung  func()
+
+	diskDone chan struct{} // closed when the last call of disk has returned; nil before the first call
+}
+
+// startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.
+func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
+	loop := make(chan struct{})
+	h := &heartbeat{every: beatEvery, loop: loop, disk: a.touchDisk, hung: crashHung}
+	h.beat = func() { a.notify(daemon.SdNotifyWatchdog) }
+	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
+		h.every = min(h.every, timeout/4)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		h.run(ctx)
+	}()
+	return loop, func() {
+		cancel()
+		<-done
+	}
+}
+
+func (h *heartbeat) run(ctx context.Context) {
+	h.beat() // after a restart in place, the watchdog's time is already running
+	missed := 0
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(h.every):
+		}
+		if h.loopAnswers(ctx) || !h.diskAnswers(ctx) {
+			missed = 0
+			h.beat()
+			continue
+		}
+		missed++
+		if missed == hungAfter {
+			h.hung()
+			return
+		}
+	}
+}
+
+func (h *heartbeat) loopAnswers(ctx context.Context) bool {
+	select {
+	case h.loop <- struct{}{}:
+	case <-ctx.Done():
+	case <-time.After(h.every):
+		return false
+	}
+	return true
+}
+
+// diskAnswers reports whether a write returns within half an interval. A write cannot be cancelled, so its goroutine
+// lives as long as the disk hangs. No second one starts meanwhile.
+func (h *heartbeat) diskAnswers(ctx context.Context) bool {
+	if h.diskDone != nil {
+		select {
+		case <-h.diskDone:
+		default:
+			return false
+		}
+	}
+	done := make(chan struct{})
+	h.diskDone = done
+	go func() {
+		defer close(done)
+		h.disk()
+	}()
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+	case <-time.After(h.every / 2):
+	}
+	return false
+}
+
+// touchDisk writes to the data directory in a way that no cache can answer.
+func (a *Agent) touchDisk() {
+	file, err := durable.CreateTemp(a.Dirs.Data, "heartbeat")
+	if err != nil {
+		return
+	}
+	file.Sync()
+	file.Close()
+	os.Remove(file.Name())
+}
+
+// crashHung ends the process with the stacks of all goroutines, so that the service manager restarts it.
+func crashHung() {
+	debug.SetTraceback("all")
+	panic("agentd is hung: its main loop does not answer")
+}
