@@ -13,7 +13,7 @@ set -eu
 # The packages are listed here and nowhere else.
 keys='openssh-client'                       # signs artifacts
 sshd='openssh-server'
-host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables' # contrib/test/lab, as root
+host='systemd systemd-container dbus-user-session libpam-systemd iproute2 nftables e2fsprogs' # contrib/test/lab, as root
 accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsync strace qemu-user-static' # difficult hosts, as root
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 packaging='rpm man-db bash-completion'      # the tests of packages and manual pages

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -86,8 +86,9 @@ func (p outages) afterUnflushedWrite() {
 
 func (p outages) afterInstall() {
 	p.install(p.h, "dana", "box")
+	p.cut("box")
 	p.install(p.h, "erin", "by-cron", "--service-manager", "plain")
-	p.cut("box", "by-cron")
+	p.cut("by-cron", "box")
 }
 
 func (p outages) afterUpdate() {
@@ -106,7 +107,7 @@ func (p outages) afterRotation() {
 }
 
 func (p outages) afterSigners() {
-	key := strings.Fields(p.must("fleet", "signers", "ls", "box"))[4]
+	key := regexp.MustCompile(`SHA256:\S+`).FindString(p.must("fleet", "signers", "ls", "box"))
 	p.must("fleet", "signers", "rm", "box", "--key", key)
 	p.cut("box")
 	p.fails(255, "refused (signer_unknown)", "order", "submit", "box", "--wait", "--", "true")
