@@ -18,6 +18,7 @@ accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsyn
 judges='curl libplist-utils prometheus chromium' # plistutil, promtool and a browser
 packaging='rpm man-db bash-completion'      # the tests of packages and manual pages
 database='postgresql libfaketime'           # contrib/test/pgtest, and a database with a wrong clock
+neighbours='nginx caddy pgbouncer'    # what stands in front of a plane and of its database
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 
 root=no
@@ -26,8 +27,8 @@ packages="$keys $sshd"
 case ${1:-} in
 quick) ;;
 demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
-test) packages="$packages $judges $packaging $database"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
-check) packages="$packages $judges $packaging $database $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+test) packages="$packages $judges $packaging $database $neighbours"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
+check) packages="$packages $judges $packaging $database $neighbours $linters"; if [ $root = yes ]; then packages="$packages $host $accounts"; fi ;;
 *) echo "usage: contrib/setup.sh quick|demo|test|check [--list]" >&2; exit 2 ;;
 esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
