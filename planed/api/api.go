@@ -48,6 +48,8 @@ type Config struct {
 	CertificateLife time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
+	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
+	PagesURL string
 	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int

@@ -166,5 +166,5 @@ func (a *API) webLink(c *call) error {
 		return err
 	}
 	return c.answer(wire.WebLink{Schema: wire.SchemaWebLink, URL: a.url() + wire.PathSignInPage + "?link=" + link.Reveal(),
-		ExpiresAt: wire.Time{Time: now.Add(linkLife)}})
+		PagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(linkLife)}})
 }

@@ -37,6 +37,7 @@ type serveOptions struct {
 	checkRate              int
 	tlsCert                string
 	tlsKey                 string
+	pages                  pagesOptions
 	gateTokenFile          string
 	gateTokenSecondaryFile string
 	keepConnections        int64
@@ -75,6 +76,9 @@ func serveCommand(version string) *command.Command {
 			command.Int(&opts.checkRate, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").WasSet(&opts.checkRateSet),
 			command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
 			command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
+			command.String(&opts.pages.url, "pages-url", "", "send browsers to `URL`, a second name of the plane for its web pages"),
+			command.String(&opts.pages.cert, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
+			command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
 			command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
 			command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
@@ -173,6 +177,9 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, err
 	}
 	if o.MTLSURL, err = mtlsURL(opts.mtlsURL, o.Plane); err != nil {
+		return nil, err
+	}
+	if err := opts.pages.apply(o); err != nil {
 		return nil, err
 	}
 	if len(o.Listen) == 0 {

@@ -64,6 +64,11 @@ func (a *authority) load() error {
 	if err != nil {
 		return err
 	}
+	if previous := a.current.Load(); previous != nil && expired(previous.Intermediate, time.Now()) == nil {
+		if err := expired(s.Intermediate, time.Now()); err != nil {
+			return err
+		}
+	}
 	s.More, s.Retired = a.more, a.retired
 	if _, err := s.Certificate(); err != nil {
 		return err
@@ -153,7 +158,10 @@ func (s *Server) newMachineServer(from *http.Server) *http.Server {
 		ConnContext: withConnection, Protocols: http1(), TLSConfig: s.mtlsConfig()}
 }
 
-func (s *Server) present(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (s *Server) present(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if s.asksForPages(hello) {
+		return s.pagesCert.Certificate()
+	}
 	c, err := s.certs.Certificate()
 	if err != nil {
 		err = fmt.Errorf("cannot present a certificate: %w", err)

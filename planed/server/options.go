@@ -25,6 +25,9 @@ type Options struct {
 	CheckRate       int // target checks per second; 0 keeps the interval fixed
 	CertFile        string
 	KeyFile         string
+	PagesURL        string // a second URL for browsers, or ""
+	PagesCertFile   string
+	PagesKeyFile    string
 	KeepConnections int64
 	DrainDelay      time.Duration
 	GateFile        string

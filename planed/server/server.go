@@ -15,19 +15,16 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
@@ -58,6 +55,7 @@ type Server struct {
 	certs certificates
 	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority  *authority
+	pagesCert  *fileCert // nil without --pages-tls-cert
 	sink       *audit.Sink
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
@@ -91,32 +89,6 @@ type Server struct {
 type certificates interface {
 	Certificate() (*tls.Certificate, error)
 }
-
-// fileCert is the certificate given by --tls-cert and --tls-key.
-type fileCert struct {
-	certFile, keyFile string
-	current           atomic.Pointer[tls.Certificate]
-}
-
-func (f *fileCert) load() error {
-	const limit = 1 << 20
-	var key []byte
-	cert, err := textfile.ReadFile(f.certFile, limit)
-	if err == nil {
-		key, err = textfile.ReadFile(f.keyFile, limit)
-	}
-	if err != nil {
-		return fmt.Errorf("cannot read the certificate: %w", err)
-	}
-	c, err := tls.X509KeyPair(cert, key)
-	if err != nil {
-		return fmt.Errorf("cannot read the certificate: %w", err)
-	}
-	f.current.Store(&c)
-	return nil
-}
-
-func (f *fileCert) Certificate() (*tls.Certificate, error) { return f.current.Load(), nil }
 
 // Start opens everything that a plane needs. If it returns an error, nothing stays
 // open.
@@ -152,6 +124,9 @@ func Start(o *Options) (_ *Server, err error) {
 		return nil, err
 	}
 	if s.certs, err = openCertificates(o, s.authority); err != nil {
+		return nil, err
+	}
+	if err = s.openPagesCertificate(); err != nil {
 		return nil, err
 	}
 	mtls, err := s.listenMTLS()
@@ -206,9 +181,10 @@ func Start(o *Options) (_ *Server, err error) {
 		Gate: s.gate, Place: s.place, Trust: s.trust, Member: member,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
-		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.place.Own, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
+		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.pageOrigins, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
 			Key: formKey, Ready: ready,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
+		PagesURL:    o.PagesURL,
 		Refused:     s.pacer.Refused,
 		NextCheckIn: nextCheckIn,
 		Keep:        func() bool { return s.conns.Load() <= o.KeepConnections },
@@ -250,8 +226,8 @@ func (s *Server) sinkFits() error {
 
 func openCertificates(o *Options, own *authority) (certificates, error) {
 	if o.CertFile != "" {
-		f := &fileCert{certFile: o.CertFile, keyFile: o.KeyFile}
-		return f, f.load()
+		f := &fileCert{certFile: o.CertFile, keyFile: o.KeyFile, log: o.Log}
+		return f, f.load(o.Plane.URL)
 	}
 	return own, nil
 }
@@ -273,7 +249,7 @@ func listenTCP(addr, flag string) (net.Listener, error) {
 // listen opens the listeners and prepares their servers.
 func (s *Server) listen(mtls net.Listener) error {
 	o := s.opts
-	errorLog := log.New(redact.Writer{W: httpLog{o.Log}}, "", 0)
+	errorLog := log.New(redact.Writer{W: &httpLog{log: o.Log}}, "", 0)
 	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, interval: o.Policy.Longest})
 	s.guard.most, s.guard.shed = room(o.KeepConnections), s.api.ShedConnection
 	s.handshakes = newHandshakes(s.guard.most, s.api.ShedConnection)
@@ -334,20 +310,6 @@ func http1() *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
 	return p
-}
-
-// httpLog receives the log lines of net/http, with addresses already removed. Most of these lines
-// report a client that closed its connection.
-type httpLog struct{ log hclog.Logger }
-
-func (h httpLog) Write(p []byte) (int, error) {
-	line := strings.TrimSpace(string(p))
-	if strings.Contains(line, "panic") {
-		h.log.Error("a request failed", "error", line)
-	} else {
-		h.log.Debug("http", "event", line)
-	}
-	return len(p), nil
 }
 
 // count counts the open connections and passes their state to the guard.
@@ -492,15 +454,12 @@ func (s *Server) reload() {
 			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.Kind, "error", err.Error())
 		}
 	}
-	f, ok := s.certs.(*fileCert)
-	if !ok {
-		return
+	if f, ok := s.certs.(*fileCert); ok {
+		f.reload(s.place.Current())
 	}
-	if err := f.load(); err != nil {
-		s.opts.Log.Error("cannot reload the certificate, keeping the previous one", "error", err.Error())
-		return
+	if s.pagesCert != nil {
+		s.pagesCert.reload(s.opts.PagesURL)
 	}
-	s.opts.Log.Info("certificate reloaded")
 }
 
 // auditSource provides the audit log of the store to a sink.

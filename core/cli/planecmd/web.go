@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net/http/httptrace"
+	"strings"
 
 	"github.com/mdp/qrterminal/v3"
 
@@ -19,7 +20,8 @@ import (
 const maxQR = 500
 
 type webOptions struct {
-	noQR bool
+	noQR     bool
+	pagesURL string
 }
 
 func webCommand() *command.Command {
@@ -30,8 +32,9 @@ func webCommand() *command.Command {
 		Help: `The link works once, within two minutes. It logs the browser in as you for one hour, so do not
 share it. The pages show machines, orders, the audit log and persons. You can also approve a
 machine there. On a terminal, fleet shows the link as a QR code too.`,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code")),
-		Run:   func(ctx context.Context, c *command.Call) error { return runWeb(ctx, c, opts) },
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
+			command.String(&opts.pagesURL, "pages-url", "", "use `URL` for the link, if the plane has this second name for its pages").Env("FLEET_PAGES_URL")),
+		Run: func(ctx context.Context, c *command.Call) error { return runWeb(ctx, c, opts) },
 	}
 }
 
@@ -46,13 +49,24 @@ func runWeb(ctx context.Context, c *command.Call, opts webOptions) error {
 	if err != nil {
 		return err
 	}
+	// A compromised plane must not be able to send a person elsewhere, so the person has to name the URL too.
+	confirmed, _ := wire.PlaneURL(opts.pagesURL)
+	secondName := link.PagesURL != "" && link.PagesURL == confirmed
+	if secondName {
+		link.URL = link.PagesURL + strings.TrimPrefix(link.URL, client.URL())
+	}
 	if c.WantsJSON() {
 		return c.Print(link)
 	}
 	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQR {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 	}
-	if plane.RootsPEM() != planeclient.SystemRoots && certificate != nil {
+	if link.PagesURL != "" && !secondName {
+		c.Notef("the plane reports %s as a second name of its pages; if that URL belongs to your plane, use fleet web --pages-url %s", link.PagesURL, command.Quote(link.PagesURL))
+	} else if opts.pagesURL != "" && !secondName {
+		c.Notef("ignoring --pages-url, because this plane has no second name for its pages")
+	}
+	if plane.RootsPEM() != planeclient.SystemRoots && certificate != nil && !secondName {
 		c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate in")
 		c.Notef("the browser, and continue only if its SHA-256 fingerprint is:")
 		c.Notef("  %x", sha256.Sum256(certificate.Raw))

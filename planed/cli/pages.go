@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"net"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/server"
+)
+
+// pagesOptions are the flags of planed serve that give the web pages a second name.
+type pagesOptions struct {
+	url, cert, key string
+}
+
+// apply checks the options, and copies them to o. o.Plane must be set.
+func (p pagesOptions) apply(o *server.Options) error {
+	switch {
+	case (p.cert == "") != (p.key == ""):
+		return fault.Usagef("--pages-tls-cert and --pages-tls-key must be used together")
+	case p.url == "" && p.cert != "":
+		return fault.Usagef("--pages-tls-cert needs --pages-url")
+	case p.url == "":
+		return nil
+	}
+	url, err := wire.PlaneURL(p.url)
+	if err != nil {
+		return fault.Usagef("--pages-url: %s", err)
+	}
+	o.PagesURL = url
+	o.PagesCertFile = p.cert
+	o.PagesKeyFile = p.key
+	if p.cert == "" {
+		return nil
+	}
+	host := wire.HostOf(url)
+	if net.ParseIP(host) != nil {
+		return fault.Usagef("--pages-tls-cert needs a host name in --pages-url, because browsers do not send an address in the TLS handshake")
+	}
+	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
+		if wire.HostOf(own) == host {
+			return fault.Usagef("--pages-url must have another host than %s, where machines expect the plane's certificate", own)
+		}
+	}
+	return nil
+}
