@@ -68,6 +68,7 @@ const (
 	SignersFile        = "signers"         // the keys whose signed statements the machine accepts
 	OrderSignersFile   = "order-signers"   // the keys that can sign only orders
 	LimitedSignersFile = "limited-signers" // the keys that can sign only what their limits allow
+	TeamListFile       = "team-list"       // the number of the team's list that the signers follow
 	RemovedSignersFile = "removed-signers" // when keys were removed, so that an older order cannot add them again
 	LogRequestFile     = "log-request"     // the last log request that agentd answered
 	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them

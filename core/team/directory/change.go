@@ -1,0 +1,83 @@
+package directory
+
+import (
+	"path/filepath"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/team"
+)
+
+// ListChange is a new list that is not written yet.
+type ListChange struct {
+	// Orphans are the machines' entries whose signer does not count under the new list.
+	Orphans []team.Machine
+
+	writer Writer // it writes under the new list
+	before *Accepted
+}
+
+// Prepare checks the next list, and finds the entries that it would make invalid. It sets the list's header.
+func (w Writer) Prepare(list team.List) (*ListChange, error) {
+	was := w.Accepted
+	list.Header = was.View.List.Header
+	list.Number++
+	list.Previous = was.View.ListDigest
+	if err := checkList(&list); err != nil {
+		return nil, err
+	}
+	next := &Accepted{View: team.View{Dir: was.View.Dir, List: list}, Latest: was.Latest}
+	r := &reader{dir: was.View.Dir, previous: was, next: next}
+	r.readPeople()
+	change := &ListChange{writer: Writer{Accepted: next, Key: w.Key}, before: was}
+	for _, m := range was.All() {
+		if !r.counts(was.Machines[m.ID].Signer) {
+			change.Orphans = append(change.Orphans, m)
+		}
+	}
+	return change, nil
+}
+
+// Keeps reports whether a key may still sign entries under the new list.
+func (c *ListChange) Keeps(fingerprint string) bool {
+	return (&reader{next: c.writer.Accepted}).counts(fingerprint)
+}
+
+// Write writes the list, and signs the orphans again. Unless "adopt" is true, they keep only their ID and name. The
+// settings are always signed again, because no computer works without them.
+//
+// The list comes last. Until it exists, no computer accepts the new entries, so an interrupted change can be repeated.
+func (c *ListChange) Write(adopt bool) error {
+	w := c.writer
+	for _, m := range c.Orphans {
+		if !adopt {
+			m = team.Machine{ID: m.ID, Name: m.Name}
+		}
+		if err := w.Machine(m); err != nil {
+			return err
+		}
+	}
+	if s := c.before.Settings; s != nil && !c.Keeps(s.Signer) {
+		if err := w.Settings(s.Value); err != nil {
+			return err
+		}
+	}
+	list := w.Accepted.View.List
+	if err := write(w, listFile(list.Number), list); err != nil {
+		return err
+	}
+	for _, m := range c.before.View.List.Members {
+		if list.Member(m.Name) == nil {
+			if err := removePerson(w.Accepted.View.Dir, m.Name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func removePerson(dir, name string) error {
+	if err := checkSubdirectory(filepath.Join(dir, team.PeopleDir)); err != nil {
+		return err
+	}
+	return durable.Remove(filepath.Join(dir, personFile(name)))
+}
