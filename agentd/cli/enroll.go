@@ -31,6 +31,7 @@ import (
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/proxy/proxyflag"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -113,6 +114,7 @@ type enrolling struct {
 	dirs     place.Dirs
 	account  account.Account
 	signers  artifact.Signers
+	team     *signerfile.TeamList // nil unless the new signers are a team's
 	proxy    proxyPlan
 	lock     *enrollLock
 	deleted  string // this machine's old ID; set only if the plane no longer knows that ID

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/artifact"
@@ -35,6 +36,9 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 	if len(keys) == 0 {
 		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
+	if list, err := signerfile.ParseTeam(b); err == nil {
+		e.team = &list
+	}
 	for _, warning := range warnings {
 		e.Notef("warning: %s: %s", file, warning)
 	}
@@ -52,6 +56,13 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
 		return nil
 	}
+	if e.team != nil {
+		return signers.UnderList(ctx, e.dirs.Data, *e.team, func() error { return e.replaceSigners(ctx, keys) })
+	}
+	return e.replaceSigners(ctx, keys)
+}
+
+func (e *enrolling) replaceSigners(ctx context.Context, keys []wire.Signer) error {
 	// The narrowed keys go too, because the signers that are being replaced added them.
 	dropped, err := signers.Replace(e.dirs.Data, keys)
 	announceSigners(ctx, e.dirs)
@@ -72,7 +83,8 @@ func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer,
 		return nil, fmt.Errorf("cannot read the key of the person who admitted the machine: %w", err)
 	}
 	for _, admitter := range admitters {
-		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed {
+		hasLeft := e.team != nil && slices.Contains(e.team.Former, admitter.Fingerprint)
+		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}
 	}

@@ -39,6 +39,7 @@ func signersCommand() *command.Command {
 				Flags: add.narrowing.Flags().With(numberFlag(&add.number)),
 				Run:   inDirs(add.run)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
+			signersSyncCommand(),
 			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
 		}}
 }

@@ -1,0 +1,114 @@
+// Package authorizedkeys keeps a team's keys in a marked block of an account's authorized_keys.
+//
+// It changes nothing in a file without a block, unless it is asked to add one. In a file with a block, it also removes
+// the team's former keys from the other lines, and keeps every other line as it is. The file is replaced as a whole,
+// so sshd never reads half of it.
+//
+// The package must know nothing about orders or the plane.
+package authorizedkeys
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	begin   = "# BEGIN fleet team: fleet team sync replaces these lines"
+	end     = "# END fleet team"
+	maxFile = 4 << 20 // bytes
+)
+
+// Path returns sshd's default file for an account.
+func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_keys") }
+
+// Result says what Sync found and did.
+type Result struct {
+	Changed bool
+	// Former has the former keys that can still log in, because the file has no block.
+	Former []string
+}
+
+// Sync writes the team's full signers into the block. If there is no block, it adds one only if "create" is true.
+func Sync(path string, list signerfile.TeamList, create bool) (Result, error) {
+	content, err := artifact.ReadFile(path, maxFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Result{}, err
+	}
+	text, result, err := edit(string(content), list, create)
+	if err != nil {
+		return Result{}, fmt.Errorf("%s: %w", path, err)
+	}
+	if !result.Changed {
+		return result, nil
+	}
+	return result, write(path, text)
+}
+
+func edit(content string, list signerfile.TeamList, create bool) (string, Result, error) {
+	var before, after, former []string
+	outside := &before
+	begins, ends := 0, 0
+	for line := range strings.Lines(content) {
+		fingerprint := fingerprintOf(line)
+		switch trimmed := strings.TrimSpace(line); {
+		case trimmed == begin:
+			begins++
+		case trimmed == end && begins > 0:
+			ends++
+			outside = &after
+		case begins > ends:
+		case slices.Contains(list.Former, fingerprint):
+			former = append(former, fingerprint)
+		default:
+			*outside = append(*outside, strings.TrimSuffix(line, "\n")+"\n")
+		}
+	}
+	switch {
+	case begins != ends || begins > 1:
+		return "", Result{}, fmt.Errorf("the lines %q and %q must each appear once", begin, end)
+	case begins == 0 && !create:
+		return content, Result{Former: former}, nil
+	}
+	keys := signerfile.FormatPlain(signerfile.OfKind(list.Keys, wire.SignerFull))
+	text := strings.Join(before, "") + begin + "\n" + string(keys) + end + "\n" + strings.Join(after, "")
+	return text, Result{Changed: text != content}, nil
+}
+
+// fingerprintOf returns "" for a line without a key.
+func fingerprintOf(line string) string {
+	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+	if err != nil {
+		return ""
+	}
+	return ssh.FingerprintSHA256(key)
+}
+
+// write replaces the file that the path leads to, so that a symbolic link stays one.
+func write(path, text string) error {
+	if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	mode := fs.FileMode(0o600)
+	if info, err := os.Stat(path); err == nil {
+		mode = info.Mode().Perm()
+		if path, err = filepath.EvalSymlinks(path); err != nil {
+			return err
+		}
+	}
+	if err := durable.WriteFile(path, []byte(text), mode); err != nil {
+		return fmt.Errorf("cannot write %s: %w", path, err)
+	}
+	return durable.SyncDir(filepath.Dir(filepath.Dir(path))) // .ssh may be new
+}

@@ -1,0 +1,88 @@
+package authorizedkeys
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/signerfile"
+)
+
+const (
+	dana = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDs dana\n"
+	ira  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDt ira\n"
+	job  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDu job\n"
+
+	block = begin + "\n" + dana + end + "\n"
+)
+
+// teamList has dana and a limited job. ira has left.
+func teamList(t testing.TB) signerfile.TeamList {
+	list, err := signerfile.ParseTeam([]byte("# fleet-team T 1\n# former " + fingerprintOf(ira) + "\n" + dana + `command="true" ` + job))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return list
+}
+
+func TestEditChangesOnlyBlockAndFormerKeys(t *testing.T) {
+	for name, test := range map[string]struct {
+		content, want string
+		create        bool
+	}{
+		"an empty file":        {"", block, true},
+		"no last line end":     {"# mine", "# mine\n" + block, true},
+		"a file without block": {ira, ira, false},
+		"an outdated block":    {"# a\n" + begin + "\n" + ira + end + "\n" + job, "# a\n" + block + job, false},
+		"a former key outside": {`from="10.0.0.1" ` + ira + block + "# " + ira, block + "# " + ira, false},
+	} {
+		got, result, err := edit(test.content, teamList(t), test.create)
+		if err != nil || got != test.want || result.Changed != (got != test.content) {
+			t.Errorf("%s: got %q, %+v, %v", name, got, result, err)
+		}
+	}
+	if _, result, _ := edit(ira, teamList(t), false); !slices.Equal(result.Former, []string{fingerprintOf(ira)}) {
+		t.Errorf("the former key is not named: %+v", result)
+	}
+	for _, broken := range []string{begin + "\n" + job, block + block} {
+		if _, _, err := edit(broken, teamList(t), true); err == nil {
+			t.Errorf("%q is accepted", broken)
+		}
+	}
+}
+
+func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
+	home := t.TempDir()
+	if _, err := Sync(Path(home), teamList(t), true); err != nil {
+		t.Fatal(err)
+	}
+	target := filepath.Join(home, "dotfiles")
+	os.WriteFile(target, []byte(job), 0o600)
+	os.Chmod(target, 0o644)
+	os.Remove(Path(home))
+	os.Symlink(target, Path(home))
+	if _, err := Sync(Path(home), teamList(t), true); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := os.ReadFile(target)
+	if info, _ := os.Stat(target); string(got) != job+block || info.Mode().Perm() != 0o644 {
+		t.Errorf("got %q with the mode %v", got, info.Mode())
+	}
+}
+
+func FuzzEdit(f *testing.F) {
+	f.Add(job + block + ira)
+	f.Add(end + "\n" + ira)
+	list := teamList(f)
+	f.Fuzz(func(t *testing.T, content string) {
+		once, _, err := edit(content, list, true)
+		if err != nil {
+			return
+		}
+		if twice, result, err := edit(once, list, false); err != nil || result.Changed || !strings.Contains(twice, block) {
+			t.Errorf("%q is not stable: %q, %v", once, twice, err)
+		}
+	})
+}

@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"fleet.example/fleet/agentd/authorizedkeys"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+type signersSyncOptions struct {
+	exact          bool
+	authorizedKeys bool
+	number         int64
+}
+
+func signersSyncCommand() *command.Command {
+	opts := new(signersSyncOptions)
+	return &command.Command{
+		Name:    "sync",
+		Summary: "apply a team's list from standard input, as fleet team sync does",
+		Hidden:  true,
+		Flags: command.Flags{
+			command.Bool(&opts.exact, "exact", "also remove the signers that are not in the list"),
+			command.Bool(&opts.authorizedKeys, "authorized-keys", "keep the keys in authorized_keys from now on"),
+			numberFlag(&opts.number),
+		},
+		Run: opts.run,
+	}
+}
+
+func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error {
+	d, account, err := dirs(ctx, c)
+	if err != nil {
+		return err
+	}
+	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxSize+1))
+	if err != nil {
+		return fmt.Errorf("cannot read the list: %w", err)
+	}
+	list, err := signerfile.ParseTeam(text)
+	if err != nil {
+		return fmt.Errorf("cannot read the list: %w", err)
+	}
+	defer announceSigners(ctx, d)
+	err = signers.UnderList(ctx, d.Data, list, func() error {
+		added, removed, err := signers.Sync(d.Data, list, opts.exact, cmp.Or(signers.Number(opts.number), signers.Now))
+		printSignerChanges(c, "added", added)
+		printSignerChanges(c, "removed", removed)
+		return errors.Join(err, opts.syncLogins(c, authorizedkeys.Path(account.Home), list))
+	})
+	if errors.Is(err, signers.ErrOlderList) {
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory")
+	}
+	return err
+}
+
+func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
+	for _, s := range keys {
+		c.Stdout.Printf("%s %s\n", verb, cmp.Or(s.Comment, s.Fingerprint))
+	}
+}
+
+func (opts *signersSyncOptions) syncLogins(c *command.Call, path string, list signerfile.TeamList) error {
+	result, err := authorizedkeys.Sync(path, list, opts.authorizedKeys)
+	switch {
+	case err != nil:
+		return err
+	case len(result.Former) > 0:
+		return fault.New(fault.Refused, "former_key_logs_in", "the signers follow the team, but %s still lets a former key log in: %s", path, strings.Join(result.Former, ", ")).
+			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
+	case result.Changed:
+		c.Stdout.Printf("updated authorized_keys\n")
+	}
+	return nil
+}

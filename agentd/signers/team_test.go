@@ -1,0 +1,104 @@
+package signers
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+type teamMachine struct {
+	t                   *testing.T
+	data                string
+	dana, ira, outsider wire.Signer
+}
+
+// newTeamMachine returns a machine that accepts ira and an outsider.
+func newTeamMachine(t *testing.T) *teamMachine {
+	signer := func(seed string) wire.Signer {
+		_, public := key(t, seed)
+		return signerfile.Of(public)
+	}
+	m := &teamMachine{t: t, data: t.TempDir(), dana: signer("d"), ira: signer("i"), outsider: signer("o")}
+	if _, err := Set(m.data, []wire.Signer{m.ira, m.outsider}, Now); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
+	return signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{m.dana}, Former: []string{m.ira.Fingerprint}}
+}
+
+func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number Number) error {
+	return UnderList(m.t.Context(), m.data, list, func() error {
+		_, _, err := Sync(m.data, list, exact, number)
+		return err
+	})
+}
+
+func (m *teamMachine) accepts(want ...wire.Signer) {
+	m.t.Helper()
+	got, err := List(m.data)
+	if err != nil || !slices.EqualFunc(got, want, func(a, b wire.Signer) bool { return a.Key == b.Key }) {
+		m.t.Errorf("want %s, got %s: %v", signerfile.Names(want), signerfile.Names(got), err)
+	}
+}
+
+func TestSyncKeepsOtherSignersUnlessAsked(t *testing.T) { // R46
+	m := newTeamMachine(t)
+	if err := m.sync(m.withoutIra(2), false, Now); err != nil {
+		t.Fatal(err)
+	}
+	m.accepts(m.outsider, m.dana)
+	if err := m.sync(m.withoutIra(2), true, Now); err != nil {
+		t.Fatal(err)
+	}
+	m.accepts(m.dana)
+}
+
+func TestSyncRefusesOlderList(t *testing.T) { // R46
+	m := newTeamMachine(t)
+	m.sync(m.withoutIra(3), false, 100)
+	older := signerfile.TeamList{Team: "T", Number: 2, Keys: []wire.Signer{m.dana, m.ira}}
+	if err := m.sync(older, false, Now); !errors.Is(err, ErrOlderList) {
+		t.Errorf("want a refusal, got %v", err)
+	}
+	if _, err := Set(m.data, []wire.Signer{m.ira}, 50); !errors.Is(err, ErrRemovedSince) {
+		t.Errorf("an earlier order that adds the key: %v", err)
+	}
+	m.accepts(m.outsider, m.dana)
+}
+
+func TestSyncNeverRemovesLastFullSigner(t *testing.T) { // R46
+	m := newTeamMachine(t)
+	Remove(m.data, []string{m.dana.Fingerprint}, 200) // so the list's only key cannot be added
+	if err := m.sync(m.withoutIra(2), true, 100); err == nil {
+		t.Error("the sync has succeeded")
+	}
+	m.accepts(m.ira, m.outsider)
+
+	// With another full signer, the key that cannot be added does not keep ira.
+	if err := m.sync(m.withoutIra(2), false, 100); !errors.Is(err, ErrRemovedSince) {
+		t.Errorf("want the error of the addition, got %v", err)
+	}
+	m.accepts(m.outsider)
+}
+
+func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
+	for _, content := range []string{"", "{", "null"} {
+		m := newTeamMachine(t)
+		if err := os.WriteFile(filepath.Join(m.data, place.TeamListFile), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := m.sync(m.withoutIra(2), false, Now); err != nil {
+			t.Errorf("%q: %v", content, err)
+		}
+		m.accepts(m.outsider, m.dana)
+	}
+}
