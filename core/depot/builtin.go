@@ -53,6 +53,28 @@ func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
 	return &builtInRoom{b.Client, Room{secret.Of(string(room))}, need.Until.UTC()}, nil
 }
 
+// SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
+func (b BuiltIn) SendTeam(ctx context.Context, list []byte, sign func(message []byte) ([]byte, error)) error {
+	text, err := json.Marshal(TeamRequest{Pin: b.pin, List: string(list)})
+	if err != nil {
+		return err
+	}
+	signature, err := sign(text)
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sendTeamWithin)
+	defer cancel()
+	_, err = b.do(ctx, request{method: http.MethodPut, path: PathTeam, body: [][]byte{body}, limit: maxText})
+	return err
+}
+
+const sendTeamWithin = 30 * time.Second
+
 type builtInRoom struct {
 	client *Client
 	room   Room

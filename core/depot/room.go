@@ -15,6 +15,8 @@ import (
 const (
 	// PathRooms makes room (POST SignedRequest, answered with the room's text, see Room.Secret).
 	PathRooms = "/v1/rooms"
+	// PathTeam stores a team's list (PUT SignedRequest).
+	PathTeam = "/v1/team"
 	// PathObjects, followed by an object's name, stores the object (PUT, with a bearer token) or returns it (GET).
 	PathObjects = "/v1/objects/"
 )
@@ -27,7 +29,13 @@ type RoomRequest struct {
 	LimitBytes int64     `json:"limit_bytes"` // of each slot
 }
 
-// SignedRequest is a RoomRequest with its signature.
+// TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members make room.
+type TeamRequest struct {
+	Pin  string `json:"pin"`
+	List string `json:"list"` // the text of a signerfile.TeamList
+}
+
+// SignedRequest is a RoomRequest or a TeamRequest with its signature.
 type SignedRequest struct {
 	Text      json.RawMessage `json:"text"`
 	Signature string          `json:"signature"`

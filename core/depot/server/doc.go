@@ -3,8 +3,8 @@
 //
 // # Invariants
 //
-//   - Only a key in the file of signers makes room. The file is read for each write, so removing a key also ends the
-//     tokens that came from it.
+//   - Only a key in the file of signers or in a team's list makes room, unless a team has removed it. Both are read for
+//     each write, so removing a key also ends the tokens that came from it.
 //   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.
 //   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
 //     it does not have, but no object is without an end or outside the limits.

@@ -7,15 +7,12 @@ import (
 	"io/fs"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/crypto/ssh"
-
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -42,6 +39,7 @@ var errNoObject = refusal{http.StatusNotFound, "no such object"}
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))               // a signer
+	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                  // a signer with all rights
 	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject)) // the holder of the slot's token
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject)) // everybody who knows the name
 	return mux
@@ -67,17 +65,17 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
-	signers, err := artifact.LoadSigners(s.signers)
+	keys, err := s.knownKeys()
 	if err != nil {
 		return err
 	}
-	signer, err := signers.VerifyIn(wire.NamespaceRoom, signed.Text, []byte(signed.Signature))
-	if errors.Is(err, artifact.ErrUntrusted) {
-		return refusal{http.StatusForbidden, "your SSH key is not in its file of signers"}
+	signer, err := verify(keys, wire.NamespaceRoom, signed)
+	if err != nil {
+		return err
 	}
 	var request depot.RoomRequest
-	if err != nil || json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
-		return refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
+	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
+		return errSignature
 	}
 	now := s.now()
 	switch {
@@ -127,11 +125,11 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 	if !s.now().Before(terms.Until) {
 		return terms, refusal{http.StatusGone, "the room has expired"}
 	}
-	signers, err := artifact.LoadSigners(s.signers)
+	keys, err := s.knownKeys()
 	if err != nil {
 		return terms, err
 	}
-	if !slices.ContainsFunc(signers, func(k ssh.PublicKey) bool { return ssh.FingerprintSHA256(k) == terms.Signer }) {
+	if _, known := signerfile.Find(keys, terms.Signer); !known {
 		return terms, refusal{http.StatusForbidden, "the key that made the room is not in its file of signers"}
 	}
 	return terms, nil

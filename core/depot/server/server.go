@@ -16,7 +16,6 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/filelock"
 )
@@ -37,24 +36,27 @@ type Config struct {
 
 // Server is a depot with its directory. The caller must close it.
 type Server struct {
-	signers  string
+	signers  string // the path of the file
+	teams    string // the path of teamsDir
 	log      *slog.Logger
 	now      func() time.Time
 	lock     *os.File
 	identity identity
 	store    *store
+
+	changingTeams sync.Mutex
 }
 
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
-	if _, err := artifact.LoadSigners(c.Signers); err != nil {
-		return nil, err
-	}
-	lock, err := lockDirectory(c.Data)
+	s := &Server{signers: c.Signers, teams: filepath.Join(c.Data, teamsDir), log: c.Log, now: c.Now}
+	_, err := s.knownKeys()
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{signers: c.Signers, log: c.Log, now: c.Now, lock: lock}
+	if s.lock, err = lockDirectory(c.Data); err != nil {
+		return nil, err
+	}
 	s.identity, err = loadIdentity(c.Data)
 	if err == nil {
 		s.store, err = openStore(c.Data, c.LimitBytes)

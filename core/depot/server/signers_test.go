@@ -1,0 +1,48 @@
+package server
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+func TestDepotFollowsTeamList(t *testing.T) { // R46
+	f := newFixture(t)
+	first, colleague, job := f.signer, newSigner(t), newSigner(t)
+	limited := signerfile.Of(job.PublicKey())
+	limited.OrdersOnly = true
+	keys := []wire.Signer{signerfile.Of(colleague.PublicKey()), limited}
+	send := func(by ssh.Signer, number int64, former ...string) error {
+		list := signerfile.TeamList{Team: "T", Number: number, Keys: keys, Former: former}
+		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+	}
+	reserve := func(by ssh.Signer) error {
+		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		return err
+	}
+	refused := func(what string, err error, words string) {
+		t.Helper()
+		if err == nil || !strings.Contains(err.Error(), words) {
+			t.Errorf("%s: want %q, got %v", what, words, err)
+		}
+	}
+
+	refused("a stranger's list", send(colleague, 1), "not in its file of signers")
+	must(t, send(first, 1))
+	must(t, reserve(colleague))
+	must(t, reserve(job))
+	refused("a narrowed key's list", send(job, 2), "not in its file of signers")
+
+	must(t, send(colleague, 2, ssh.FingerprintSHA256(first.PublicKey())))
+	f.stop()
+	f.start()
+	refused("room for a former key in the file", reserve(first), "not in its file of signers")
+	refused("an older list", send(colleague, 1), "later list")
+}
