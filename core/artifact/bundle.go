@@ -29,6 +29,8 @@ type Bundle struct {
 	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
 	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
 	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
+	// Team is the list that the signers come from, or nil.
+	Team *signerfile.TeamList
 }
 
 //go:embed join.sh
@@ -47,6 +49,10 @@ func (b Bundle) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	signers := signerfile.Format(b.Signers)
+	if b.Team != nil {
+		signers = b.Team.Format()
+	}
 	var payload bytes.Buffer
 	w := tar.NewWriter(&payload)
 	for _, f := range []struct {
@@ -54,7 +60,7 @@ func (b Bundle) Encode() ([]byte, error) {
 		content []byte
 	}{
 		{ManifestFile, a.Bytes}, {SignatureFile, a.Signature}, {bundleArchive, archive}, // readBundle needs this order
-		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signerfile.Format(b.Signers)},
+		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
 	} {
 		if err := w.WriteHeader(&tar.Header{Name: f.name, Size: int64(len(f.content)), Mode: 0o600, ModTime: epoch, Format: tar.FormatUSTAR}); err != nil {
 			return nil, err

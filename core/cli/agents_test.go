@@ -213,10 +213,10 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 	if err := a.kept().SaveLink(t.Context(), operator.Link{Machine: strings.Replace(idWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.kept().RemoveLink(t.Context(), idWeb); err != nil {
+	if err := a.kept().RemoveLinks(t.Context(), idWeb); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.kept().RemoveLink(t.Context(), a.machines[1].ID); err != nil {
+	if err := a.kept().RemoveLinks(t.Context(), a.machines[1].ID); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []struct {

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/localcmd"
 	"fleet.example/fleet/core/cli/ordercmd"
 	"fleet.example/fleet/core/cli/planecmd"
@@ -38,6 +39,7 @@ func App(getenv func(string) string, version string, commands []*command.Command
 		Examples:  examples,
 		ShortHelp: true,
 		Signals:   true,
+		Around:    ask.WithTeams(ask.ReadTeam),
 		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }

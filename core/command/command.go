@@ -51,6 +51,8 @@ type App struct {
 	// unknown commands and commands that yield. Only the flags before an external command's name are parsed. The command
 	// receives those flags in Call.Args, followed by all words after its name.
 	External func() []*Command
+	// Around, if set, runs each command by calling run(). The command gets the context that run() is given.
+	Around func(ctx context.Context, c *Call, run func(context.Context) error) error
 }
 
 // Topic is a help page about a general subject, such as exit codes.
@@ -375,7 +377,16 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return err
 	}
-	if err := inv.leaf.Run(ctx, call); err != nil {
+	run := func(ctx context.Context) error {
+		call.ctx = ctx
+		return inv.leaf.Run(ctx, call)
+	}
+	if a.Around != nil {
+		err = a.Around(ctx, call, run)
+	} else {
+		err = run(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	return call.Stdout.firstError()

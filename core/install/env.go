@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/wire"
@@ -38,6 +39,8 @@ type Env struct {
 	RootsPEM string
 	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string
+	// Team is the list of the person's team, or nil. A machine that an install admits gets these signers.
+	Team *signerfile.TeamList
 
 	ssh.Connector
 

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +23,9 @@ import (
 func (op *installer) signers(ctx context.Context) (note string, err error) {
 	if len(op.opts.StatementSigners) > 0 {
 		return op.replaceSigners(ctx, op.opts.StatementSigners)
+	}
+	if op.env.Team != nil && !op.secret.Empty() {
+		return op.joinTeam(ctx, *op.env.Team)
 	}
 	if op.env.PersonKey == "" {
 		return "", nil
@@ -47,6 +51,25 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 	return note, op.writeSigners(ctx, keys, nil, nil)
 }
 
+// joinTeam gives a new machine the team's signers, and the person's key if the team does not know it.
+func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (note string, err error) {
+	number, err := json.Marshal(map[string]int64{list.Team: list.Number})
+	if err != nil {
+		return "", err
+	}
+	if err := op.writeSignerFile(ctx, place.TeamListFile, number); err != nil {
+		return "", err
+	}
+	keys := slices.Clone(list.Keys)
+	own, _, _ := signerfile.Parse([]byte(op.env.PersonKey)) // without a login, there is no key
+	for _, key := range own {
+		if _, listed := signerfile.Find(keys, key.Fingerprint); !listed && !slices.Contains(list.Former, key.Fingerprint) {
+			keys = append(keys, key)
+		}
+	}
+	return op.replaceSigners(ctx, keys)
+}
+
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.
 func (op *installer) addFirstSigner(ctx context.Context, own []byte) (note string, err error) {
 	narrowed := op.listSigners(ctx, place.OrderSignersFile, place.LimitedSignersFile)
@@ -65,7 +88,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	})
 	var notes []string
 	if len(dropped) > 0 {
-		notes = append(notes, "removed the signers that are not in the file: "+signerfile.Names(dropped))
+		notes = append(notes, "removed the signers that are not in the list: "+signerfile.Names(dropped))
 	}
 	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
 	ordersOnly := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerOrdersOnly))

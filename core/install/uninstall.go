@@ -31,8 +31,7 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	if err != nil {
 		return op.progress.doc, err
 	}
-	_, err = e.Links.RemoveLink(ctx, l.Machine)
-	return op.progress.doc, err
+	return op.progress.doc, e.Links.ForgetMachines(ctx, l.Machine)
 }
 
 // open is the opener of an uninstall.

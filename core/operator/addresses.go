@@ -3,8 +3,10 @@ package operator
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/wire"
@@ -22,12 +24,18 @@ type Address struct {
 
 const addressDir = "addresses"
 
-// Address returns a machine's stored order address. The Value field is empty if none is stored.
+// Address returns a machine's stored order address, or else the team's. The Value field is empty if there is none.
 func (p *Plane) Address(machine string) (a Address, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	return a, durable.ReadJSON(p.file(addressDir, machine), &a)
+	if err := durable.ReadJSON(p.file(addressDir, machine), &a); err != nil || a.Value != "" && a.Name != "" {
+		return a, err
+	}
+	shared, err := p.sharedMachines()
+	a.Name = cmp.Or(a.Name, shared[machine].Name)
+	a.Value = cmp.Or(a.Value, shared[machine].Address)
+	return a, err
 }
 
 // FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
@@ -37,13 +45,22 @@ func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
 	if err != nil && !os.IsNotExist(err) {
 		return l, false, err
 	}
-	var all []Link
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return l, false, err
+	}
+	ids := slices.Collect(maps.Keys(shared))
 	for _, f := range files {
-		a, err := p.Address(f.Name())
+		ids = append(ids, f.Name())
+	}
+	slices.Sort(ids)
+	var all []Link
+	for _, id := range slices.Compact(ids) {
+		a, err := p.Address(id)
 		if err != nil {
 			return l, false, err
 		}
-		all = append(all, Link{Machine: f.Name(), Name: a.Name})
+		all = append(all, Link{Machine: id, Name: a.Name})
 	}
 	return FindLink(all, word, true)
 }
@@ -53,9 +70,19 @@ func (p *Plane) KeepAddress(machine string, a Address) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	if old, err := p.Address(machine); err == nil && old == a {
+	old, err := p.Address(machine)
+	if err == nil && old == a {
 		return nil
 	}
+	if a.Value != old.Value || a.Name != old.Name {
+		if err := p.NoteForTeam(TeamChange{Kind: ChangeAddress, Subject: machine}); err != nil {
+			return err
+		}
+	}
+	return p.writeAddress(machine, a)
+}
+
+func (p *Plane) writeAddress(machine string, a Address) error {
 	dir, err := p.subdir(addressDir)
 	if err != nil {
 		return err
@@ -90,7 +117,7 @@ func (p *Plane) copyAddresses(from *Plane) error {
 		}
 		a, rerr := from.Address(e.Name())
 		if rerr == nil {
-			rerr = p.KeepAddress(e.Name(), a)
+			rerr = p.writeAddress(e.Name(), a)
 		}
 		if err == nil {
 			err = rerr

@@ -31,6 +31,9 @@ func (p *Plane) Admission(machine string) (Admission, error) {
 	return Admission{secret.Of(f.Secret), secret.Of(f.Key)}, err
 }
 
+// Admitted returns the machines that this computer has admitted in advance, and whose address it has not opened yet.
+func (p *Plane) Admitted() []string { return p.machinesIn(admissionDir) }
+
 // KeepAdmission stores the secrets for a machine.
 func (p *Plane) KeepAdmission(machine string, a Admission) error {
 	if !wire.IsMachineID(machine) {

@@ -28,7 +28,7 @@ func FindHost(ctx context.Context, c *command.Call, word string, flags sshconfig
 	if route.Identities = nil; len(route.Args()) > 0 || wire.CheckName(word) != nil && !wire.IsMachineID(word) {
 		return typed, nil
 	}
-	p, err := DirsOf(c.Getenv).OpenPlane(GlobalsOf(c).Plane)
+	p, err := KnownPlane(c)
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}

@@ -2,7 +2,10 @@ package operator
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"maps"
+	"os"
 	"sort"
 	"strings"
 
@@ -62,6 +65,13 @@ func (p *Plane) SaveLink(ctx context.Context, l Link) error { return p.SaveLinks
 
 // SaveLinks is like SaveLink for each link in turn, with one write.
 func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
+	ids := make([]string, len(links))
+	for i, l := range links {
+		ids[i] = l.Machine
+	}
+	if err := p.noteMachines(ChangeLink, ids); err != nil {
+		return err
+	}
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
@@ -72,15 +82,6 @@ func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
 			return l.DataDir != "" && taken && last != machine
 		})
 	})
-}
-
-// RemoveLink removes a machine's link, and reports whether the link existed.
-func (p *Plane) RemoveLink(ctx context.Context, machine string) (had bool, err error) {
-	err = p.updateLinks(ctx, func(m map[string]Link) {
-		_, had = m[machine]
-		delete(m, machine)
-	})
-	return had, err
 }
 
 // UpdateLink applies change() to a machine's link. It does nothing if the machine is not linked.
@@ -108,8 +109,26 @@ func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
 	})
 }
 
-// RemoveLinks removes the links of many machines with one write.
-func (p *Plane) RemoveLinks(ctx context.Context, machines []string) error {
+// ForgetMachines removes the links, addresses and unused admissions of machines that were deleted at the plane.
+func (p *Plane) ForgetMachines(ctx context.Context, machines ...string) error {
+	if err := p.noteMachines(ChangeDeleted, machines); err != nil {
+		return err
+	}
+	for _, dir := range []string{admissionDir, addressDir} {
+		for _, id := range machines {
+			if !wire.IsMachineID(id) {
+				continue
+			}
+			if err := os.Remove(p.file(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return p.RemoveLinks(ctx, machines...)
+}
+
+// RemoveLinks removes the links of machines from this computer, with one write.
+func (p *Plane) RemoveLinks(ctx context.Context, machines ...string) error {
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		for _, id := range machines {
 			delete(m, id)

@@ -19,8 +19,8 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 		})
 	}
 	group.Wait()
-	err := errors.Join(p.RemoveLinks(ctx, []string{"1", "2"}), os.Link(p.file("links.json"), p.file("before")),
-		p.RemoveLinks(ctx, []string{"1"}), p.SaveLink(ctx, Link{Machine: "3", Name: "web"}), p.UpdateLink(ctx, "4", func(l *Link) { l.Name = "web" }))
+	err := errors.Join(p.RemoveLinks(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
+		p.RemoveLinks(ctx, "1"), p.SaveLink(ctx, Link{Machine: "3", Name: "web"}), p.UpdateLink(ctx, "4", func(l *Link) { l.Name = "web" }))
 	if links, _ := p.Links(); err != nil || len(links) != 98 {
 		t.Fatal(len(links), err)
 	}

@@ -35,14 +35,27 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	return p, client, err
 }
 
-// CurrentPlane returns the plane selected by the flags and settings. It works without a login session.
+// CurrentPlane returns the plane selected by the flags and settings. It works without a login session. If the plane
+// has a team, CurrentPlane first takes over the changes in the team's directory.
 func CurrentPlane(c *command.Call) (*Plane, error) {
-	d, url := DirsOf(c.Getenv), GlobalsOf(c).Plane
-	if pin := GlobalsOf(c).CAPin; pin != "" {
-		return d.openPinned(c.Context(), url, pin, GlobalsOf(c).TokenFile != "")
+	globals := GlobalsOf(c)
+	if globals.Team != "" {
+		return planeOfTeam(c, globals)
 	}
-	p, err := d.OpenPlane(url)
-	if errors.Is(err, ErrNoPlane) && GlobalsOf(c).TokenFile != "" {
+	p, err := selectedPlane(c, globals)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.followChosenTeam(c)
+}
+
+func selectedPlane(c *command.Call, g Globals) (*Plane, error) {
+	d := DirsOf(c.Getenv)
+	if g.CAPin != "" {
+		return d.openPinned(c.Context(), g.Plane, g.CAPin, g.TokenFile != "")
+	}
+	p, err := d.OpenPlane(g.Plane)
+	if errors.Is(err, ErrNoPlane) && g.TokenFile != "" {
 		err = fault.Of(err).WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
 	}
 	return p, err

@@ -20,6 +20,8 @@ type file struct {
 	Plane     *string `toml:"plane"`
 	CAPin     *string `toml:"ca_pin"`
 	TokenFile *string `toml:"token_file"`
+	Team      *string `toml:"team"`
+	TeamAdmin *string `toml:"team_admin"`
 	NoInput   *bool   `toml:"no_input"`
 	Verbose   *bool   `toml:"verbose"`
 	NoMux     *bool   `toml:"no_mux"`
@@ -64,10 +66,13 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 		}
 		set("plane", f.Plane)
 		set("ca-pin", f.CAPin)
-		if f.TokenFile != nil && strings.HasPrefix(*f.TokenFile, "~/") && d.home() != "" {
-			*f.TokenFile = filepath.Join(d.home(), (*f.TokenFile)[2:])
+		for name, path := range map[string]*string{"token-file": f.TokenFile, "team": f.Team} {
+			if path != nil && strings.HasPrefix(*path, "~/") && d.home() != "" {
+				*path = filepath.Join(d.home(), (*path)[2:])
+			}
+			set(name, path)
 		}
-		set("token-file", f.TokenFile)
+		set("team-admin", f.TeamAdmin)
 		set("updates", f.Updates)
 		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux} {
 			if v != nil {

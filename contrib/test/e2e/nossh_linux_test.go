@@ -197,7 +197,7 @@ func (w *world) changesSignersInSequence(far *lab.Host) {
 	})
 	w.fails(0, "2 ok", "signers", "rm", "--all", "--or-order", "--key", fingerprint)
 	w.sh(far, "dana", "touch go")
-	if late.Wait() == nil || !strings.Contains(said.String(), "removed after this change was signed") {
+	if late.Wait() == nil || !strings.Contains(said.String(), "after this change was signed") {
 		w.t.Errorf("want the older addition to fail, got %s", said.String())
 	}
 	atFar.types("$agentd signers ls | grep -c colleague", 1, "0")

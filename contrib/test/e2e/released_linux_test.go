@@ -88,6 +88,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	both("with the released agent again")
 	if release != released.First {
 		now.checkReleasedAgentWidensNoKey(h, job)
+		now.checkReleasedAgentFollowsTeam(h)
 	}
 
 	// A rollback does not wait for sessions. The new agent therefore has to work with the

@@ -42,6 +42,9 @@ func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, 
 	if err != nil {
 		return m, err
 	}
+	if err := p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeName, Subject: id, Name: name}); err != nil {
+		return m, err
+	}
 	if err := p.UpdateLink(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {
 		return m, err
 	}

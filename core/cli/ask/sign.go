@@ -38,7 +38,7 @@ func signWithLoginKey(c *command.Call, p *operator.Plane, client *planeclient.Cl
 		args = append(args, "--", change.Method, change.Path, hex.EncodeToString(change.Body[:]), nonce)
 		out, exit, err := RunHost(ctx, nil, &errOut, args...)
 		if exit != 0 {
-			err = signError(exit, errOut.Bytes())
+			err = hostError(exit, errOut.Bytes(), "not_signed", "cannot sign this change")
 		}
 		return strings.TrimSpace(out), err
 	})
@@ -67,11 +67,11 @@ func RunHost(ctx context.Context, in io.Reader, errOut io.Writer, args ...string
 	return b.String(), 0, nil
 }
 
-// signError returns the error that fleet-host printed as JSON.
-func signError(exit int, printed []byte) error {
+// hostError returns the error that fleet-host printed as JSON. If there is none, the error has the given code and text.
+func hostError(exit int, printed []byte, code, text string) error {
 	var doc wire.CLIError
 	if json.Unmarshal(printed, &doc) != nil || doc.Schema != wire.SchemaError {
-		return fault.New(fault.Failure, "not_signed", "cannot sign this change: fleet-host ended with exit code %d", exit)
+		return fault.New(fault.Failure, code, "%s: fleet-host ended with exit code %d", text, exit)
 	}
 	return &fault.Error{Code: doc.Error.Code, Exit: doc.Error.Exit, Msg: doc.Error.Message, Hint: doc.Error.Hint}
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/complete"
 	"fleet.example/fleet/core/cli/localcmd"
 	"fleet.example/fleet/core/cli/ordercmd"
@@ -36,6 +37,7 @@ func App(getenv func(string) string, b Build) *command.App {
 	via := reach.OverLinks()
 	commands := merge(ownCommands(b, via), cli.Commands(b.Version, via))
 	app := cli.App(getenv, b.Version, arrange(commands))
+	app.Around = ask.WithTeams(readTeam)
 	app.External = func() []*command.Command { return localcmd.ExternalCommands(getenv("PATH")) }
 	itself := func() *command.App { return app }
 	completer := command.Completer{Values: complete.Values, External: localcmd.CompleteExternal}
@@ -63,6 +65,7 @@ func ownCommands(b Build, via reach.Reach) []*command.Command {
 		signChangeCommand(b),
 		signStatementCommand(b),
 		signersCommand(b),
+		teamCommand(b),
 		testCommand(b),
 		trustCommand(b),
 		uninstallCommand(b),

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/team/directory"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -41,7 +42,7 @@ fleet-join.sh updates the agent.`,
 			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
 			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64 or arm64"),
 			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
-			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: the key of your login)"),
+			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
 		),
 		Run: withEnv(b, opts.run),
 	}
@@ -71,7 +72,10 @@ func (opts *artifactBundleOptions) run(ctx context.Context, e *env, c *command.C
 		return err
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
-	if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
+	if p.Team() != nil && opts.signersFile == "" {
+		b.Team = new(directory.ForMachines(p.Team()))
+		b.Signers = b.Team.Keys
+	} else if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
 		return err
 	}
 	if b.ArtifactSigners, err = e.signers(); err != nil {

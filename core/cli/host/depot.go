@@ -25,7 +25,7 @@ func depotCommand(b Build) *command.Command {
 		Name:    "depot",
 		Summary: "exchange output and files with machines that SSH does not reach",
 		Help: `A depot is storage that you and your machines both reach by outbound HTTPS. Machines upload the
-output of their orders to it, encrypted for your computer. fleet run and fleet order output read
+output of their orders to it, encrypted for your computer and your team's. fleet run and fleet order output read
 it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
 of the depot. It also carries the files of fleet run --file and --fetch.
 
@@ -53,9 +53,23 @@ func depotAt(c *command.Call, place depot.Place) (*operator.Depot, error) {
 	return d, nil
 }
 
+// depotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
+// team's directory yet counts first.
+func depotPlace(c *command.Call) (*depot.Place, error) {
+	p, err := operator.KnownPlane(c)
+	if err == nil && p.Team() != nil && !p.HasTeamChange(depotChange) {
+		if s := p.Team().Settings; s != nil && s.Depot != nil {
+			return new(s.Depot.Place()), nil
+		}
+	}
+	return operator.DirsOf(c.Getenv).Depot()
+}
+
+var depotChange = operator.TeamChange{Kind: operator.ChangeDepot}
+
 // chosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
 func chosenDepot(c *command.Call) (d *operator.Depot) {
-	place, err := operator.DirsOf(c.Getenv).Depot()
+	place, err := depotPlace(c)
 	if err == nil && place != nil {
 		d, err = depotAt(c, *place)
 	}
@@ -84,7 +98,7 @@ func depotShowCommand() *command.Command {
 }
 
 func runDepotShow(_ context.Context, c *command.Call) error {
-	place, err := operator.DirsOf(c.Getenv).Depot()
+	place, err := depotPlace(c)
 	if err != nil {
 		return err
 	}
@@ -115,9 +129,16 @@ func depotForgetCommand() *command.Command {
 		Name:    "forget",
 		Summary: "stop using the chosen depot",
 		Help: `Orders that are already submitted still upload their output. This computer keeps its key, so it
-can read that output if you choose the depot again.`,
-		Run: func(_ context.Context, c *command.Call) error { return operator.DirsOf(c.Getenv).ForgetDepot() },
+can read that output if you choose the depot again. In a team, the team stops using the depot.`,
+		Run: runDepotForget,
 	}
+}
+
+func runDepotForget(_ context.Context, c *command.Call) error {
+	if err := operator.DirsOf(c.Getenv).ForgetDepot(); err != nil {
+		return err
+	}
+	return noteForTeam(c, depotChange)
 }
 
 // runDepotServe replaces this process with depotd.

@@ -25,7 +25,7 @@ func depotUseCommand(b Build) *command.Command {
 	return &command.Command{
 		Name:    "use",
 		Args:    "URL|s3://BUCKET[/PREFIX]",
-		Summary: "test a depot and choose it for this computer",
+		Summary: "test a depot and choose it for this computer or your team",
 		Help: `fleet makes room in the depot, stores a small object and reads it back. If that works, all later
 orders from this computer upload their output there. The test cannot tell whether your machines
 reach the depot.
@@ -103,6 +103,9 @@ func (opts *depotUseOptions) run(ctx context.Context, e *env, c *command.Call) e
 		return operator.DepotFault(err)
 	}
 	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
+		return err
+	}
+	if err := plane.NoteForTeam(depotChange); err != nil {
 		return err
 	}
 	return printDepot(c, place)

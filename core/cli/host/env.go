@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/team/directory"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -150,6 +151,9 @@ func (e *env) installer(p *operator.Plane, client *planeclient.Client) (*install
 			in.Plane, in.Whoami = touching{client, e, p}, client.Whoami
 		}
 		in.PersonKey = p.PublicKey()
+		if p.Team() != nil {
+			in.Team = new(directory.ForMachines(p.Team()))
+		}
 	}
 	return in, nil
 }

@@ -12,6 +12,7 @@ func TestDocuments(t *testing.T) {
 		"admissions":      admissionsDoc{Schema: schemaAdmissions},
 		"artifact-built":  builtDoc{Schema: schemaBuilt},
 		"artifact-bundle": bundleDoc{Schema: schemaBundle},
+		"team":            teamDoc{Schema: schemaTeam},
 		"depot":           depotDoc{Schema: schemaDepot},
 		"link":            linkDoc{Schema: wire.SchemaLink},
 		"trust":           trustDoc{Schema: wire.SchemaTrust},

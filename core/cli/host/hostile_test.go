@@ -71,9 +71,12 @@ var hostileLines = map[string]string{
 	"person rm": "person rm mo", "person key add": "person key add mo $KEY", "person key ls": "person key ls mo",
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 
+	"team status": "team status", "team sync": "team sync --sign-key $PRIVATE", "team rm": "team rm ira --sign-key $PRIVATE",
+	"team add-key": "team add-key $KEY --sign-key $PRIVATE",
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.
 	"proxy show": "", "proxy set": "",
+	"team init": "", "team use": "", "team add": "", "team save": "", "team allow": "", "team forget": "",
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
@@ -186,6 +189,9 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	on("DELETE "+wire.PathMachines+"/", filled[wire.DeleteAnswer]())
 	on("GET "+wire.PathMachines+"/{id}/log", wire.Log{Machine: evilID, Text: evilLine})
 	on(wire.PathOverview, withSchema[wire.Overview](wire.SchemaOverview))
+	resolved := withSchema[wire.Resolved](wire.SchemaResolved)
+	resolved.Found[0].Word = evilID
+	on(wire.PathResolve, resolved)
 	hostileBatches(mux)
 	on("GET "+wire.PathBatches+"/", filled[wire.Batch]())
 	on("POST "+wire.PathBatches+"/", wire.BatchCancelAnswer{})
@@ -268,7 +274,7 @@ func fullNames(table []*command.Command, group string) (names []string) {
 }
 
 // internalCommands print only for other programs.
-var internalCommands = []string{"mux serve", "sign-statement", "sign-change", "__manual", "__complete"}
+var internalCommands = []string{"mux serve", "sign-statement", "sign-change", "team read", "__manual", "__complete"}
 
 func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
 	for _, name := range fullNames(App(noVariables, Build{}).Commands, "") {
@@ -361,6 +367,12 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
 	app := cli.App(getenv, "1", merge(ownCommands(Build{Version: "1"}, via), cli.Commands("1", via)))
+	if strings.HasPrefix(name, "team ") {
+		startHostileTeam(t, dir, func(line string) { app.MainContext(ctx, strings.Fields(line), std) })
+		checkHarmless(t, words, out.String()+errOut.String())
+		out.Reset()
+		errOut.Reset()
+	}
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
 		t.Errorf("%q is still running after 30 seconds", words)
@@ -370,6 +382,20 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	checkHarmless(t, words, errOut.String())
 	return out.String() + errOut.String()
+}
+
+// startHostileTeam starts a team that has the member ira and a former key.
+func startHostileTeam(t *testing.T, dir string, fleet func(line string)) {
+	signed := " --sign-key " + dir + "/private"
+	fleet("fleet team init " + dir + "/team" + signed)
+	for _, name := range []string{"ira", "mo"} {
+		_, public := keyPair(t)
+		if err := os.WriteFile(filepath.Join(dir, name), public, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		fleet("fleet team add " + name + " --key " + filepath.Join(dir, name) + signed)
+	}
+	fleet("fleet team rm mo" + signed)
 }
 
 // checkHarmless fails if the output has a control character, or a line that begins with "forged", the second line of

@@ -15,6 +15,7 @@ import (
 type hostLinkOptions struct {
 	machine, host string
 	destination   destinationOptions
+	local         bool
 }
 
 func hostLinkCommand(b Build) *command.Command {
@@ -24,12 +25,15 @@ func hostLinkCommand(b Build) *command.Command {
 		Args:    "MACHINE HOST",
 		Summary: "record the SSH destination of a machine",
 		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
-SSH authenticated, the pinned host key, and the plane's record for the agent there.`,
+SSH authenticated, the pinned host key, and the plane's record for the agent there.
+
+In a team, the link replaces the team's, unless --local is given.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.host},
-		Flags:      command.JSONFlags(false).With(opts.destination.sshFlags()...),
-		Run:        withEnv(b, opts.run),
+		Flags: command.JSONFlags(false).With(opts.destination.sshFlags()...).
+			With(command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
+		Run: withEnv(b, opts.run),
 	}
 }
 
@@ -54,6 +58,9 @@ func (opts *hostLinkOptions) run(ctx context.Context, e *env, c *command.Call) e
 		return err
 	}
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.ssh.Absolute())
+	if err == nil && opts.local {
+		err = p.DropTeamChanges(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
+	}
 	return c.Show(linkDoc{wire.SchemaLink, l}, err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {

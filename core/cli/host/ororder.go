@@ -64,10 +64,12 @@ type chore struct {
 	input   []byte // the standard input of the orders
 
 	// The other fields are optional.
-	load    func(agents map[string]wire.MachineAgent) error   // runs before all other functions
-	preview func(fanout.Machine) (string, []wire.FieldChange) // says what a dry run would do
-	confirm func(context.Context, []fanout.Machine) error     // runs before the first change
-	after   func(ctx context.Context, o *orderer, ordered []follow.Member) error
+	machines   *fanout.Selection                                 // replaces the machines of the command line
+	mayBeEmpty bool                                              // it is no error if no machine is selected
+	load       func(agents map[string]wire.MachineAgent) error   // runs before all other functions
+	preview    func(fanout.Machine) (string, []wire.FieldChange) // says what a dry run would do
+	confirm    func(context.Context, []fanout.Machine) error     // runs before the first change
+	after      func(ctx context.Context, o *orderer, ordered []follow.Member) error
 }
 
 // choreOrder is the order for one machine.
@@ -121,8 +123,10 @@ type choreRun struct {
 func (o *orOrderOptions) run(ctx context.Context, e *env, ch chore) (err error) {
 	r := &choreRun{chore: ch, opts: o, call: e.call}
 	r.spec.Previews = true
-	if r.sel, err = r.spec.Parse(r.call); err != nil {
-		return err
+	if r.sel = ch.machines; r.sel == nil {
+		if r.sel, err = r.spec.Parse(r.call); err != nil {
+			return err
+		}
 	}
 	if err := o.window.apply(&r.window, time.Now()); err != nil {
 		return err
@@ -135,7 +139,7 @@ func (o *orOrderOptions) run(ctx context.Context, e *env, ch chore) (err error) 
 	if err != nil {
 		return err
 	}
-	if len(machines) == 0 {
+	if len(machines) == 0 && !r.mayBeEmpty {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
 	}
 	if r.rows, err = r.orderer.Client.Resolve(ctx, idsOf(machines)); err != nil {
@@ -156,6 +160,9 @@ func (o *orOrderOptions) run(ctx context.Context, e *env, ch chore) (err error) 
 		if err := r.confirm(ctx, machines); err != nil {
 			return err
 		}
+	}
+	if len(machines) == 0 {
+		return nil
 	}
 	return r.carryOut(ctx, machines)
 }

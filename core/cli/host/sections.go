@@ -22,7 +22,7 @@ var sections = []struct {
 		"exec", "shell", "rsh", "sessions", "attach", "kill", "logs", "cp", "file", "forward", "workspace",
 		"stop", "start", "restart", "drain", "undrain", "probe",
 	}},
-	{"Administration", []string{"audit", "token", "person"}},
+	{"Administration", []string{"audit", "token", "person", "team"}},
 	{"Tools", []string{"plugin", "artifact", "mux", "config", "completion", "version"}},
 }
 

@@ -44,11 +44,16 @@ func changeNumber() string { return "--number=" + strconv.FormatInt(time.Now().U
 
 // readSigners reads the file that --signers names.
 func readSigners(c *command.Call, file string) ([]wire.Signer, error) {
+	return readKeyFile(c, "--signers", file)
+}
+
+// readKeyFile reads the public keys in the file that a flag or an argument names.
+func readKeyFile(c *command.Call, flag, file string) ([]wire.Signer, error) {
 	text, err := artifact.ReadFile(file, 256<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	return parseSigners(c, "--signers", file, text)
+	return parseSigners(c, flag, file, text)
 }
 
 // parseSigners reads the list of signers in the file that a flag names, and prints the warnings about it.

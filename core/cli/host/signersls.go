@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -49,7 +50,7 @@ func signersListCommand(b Build) *command.Command {
 		Summary: "list the signers of machines",
 		Help: `fleet asks each machine over SSH. For a machine that SSH does not reach, it shows what the
 machine last reported to the plane, and how long ago that was. A report says that a key is
-limited, but not what it may run. The names of people come from the plane.`,
+limited, but not what it may run. The names of people come from your team and the plane.`,
 		Max:   -1,
 		Flags: signersFlags(command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
 		Run:   withEnv(b, opts.run),
@@ -175,10 +176,13 @@ func reportedSigners(ctx context.Context, c *command.Call, ids []string) (map[st
 // peopleWait is how long a list of signers waits for the names of people.
 const peopleWait = 5 * time.Second
 
-// peopleByKey returns the names of people by the fingerprints of their keys. The names are only for display. There are
-// none if the plane does not answer, or if the caller has a token, which may not list people.
+// peopleByKey returns the names of people by the fingerprints of their keys. The names are only for display. Without a team,
+// there are none if the plane does not answer, or if the caller has a token, which may not list people.
 func peopleByKey(ctx context.Context, c *command.Call) map[string]string {
 	names := map[string]string{}
+	if plane, err := operator.CurrentPlane(c); err == nil && plane.Team() != nil {
+		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
+	}
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		return names

@@ -54,16 +54,18 @@ func (opts *signersRemoveOptions) run(ctx context.Context, e *env, c *command.Ca
 	return call.run(ctx, e, c)
 }
 
-// order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
-// for the orders that the key has signed. A machine that lacks the key has not failed.
-func (opts *signersRemoveOptions) order(agent wire.MachineAgent, number string) choreOrder {
-	// Only this message means that the machine lacks a key. Other errors can have the exit code 5 (fault.NotFound) too.
-	const script = `data=${FLEET_AGENTD%/current/agentd}
+// removeSignersOrder is the script of an order that removes keys. Only one message means that the machine lacks a key,
+// because other errors can have the same exit code.
+const removeSignersOrder = `data=${FLEET_AGENTD%/current/agentd}
 said=$(exec 2>&1; ` + install.RemoveSignersScript + `) && exit
 code=$?
 case $code:$said in 5:*"not a signer of this machine: "*) exit 0; esac
 printf '%s\n' "$said" >&2; exit $code`
-	order := shellOrder(script, append([]string{number}, opts.fingerprints...)...)
+
+// order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
+// for the orders that the key has signed. A machine that lacks the key has not failed.
+func (opts *signersRemoveOptions) order(agent wire.MachineAgent, number string) choreOrder {
+	order := shellOrder(removeSignersOrder, append([]string{number}, opts.fingerprints...)...)
 	order.Repair = isNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife

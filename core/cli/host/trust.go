@@ -36,7 +36,9 @@ Behind a proxyCommand, fleet trust ls shows the host as "via proxyCommand".
 
 fleet reads the known_hosts files of OpenSSH as evidence and never writes them. With
 --trust cert-authority, it pins the key in the host certificate, and does not check the
-certificate again.`,
+certificate again.
+
+In a team, the new pin also replaces the team's pin of this host.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
@@ -89,7 +91,7 @@ func (e *env) trustHost(ctx context.Context, h operator.HostArgument, by ssh.Con
 	if err != nil {
 		return err
 	}
-	old, err := e.pins.Pins(place)
+	old, err := e.pins.OwnPins(place)
 	if err != nil {
 		return err
 	}
@@ -117,8 +119,11 @@ func (e *env) trustHost(ctx context.Context, h operator.HostArgument, by ssh.Con
 }
 
 func (e *env) trusted(peer *ssh.Peer, what string) error {
+	if err := noteForTeam(e.call, pinChange(peer.Place)); err != nil {
+		return err
+	}
 	if e.call.WantsJSON() {
-		pins, err := e.pins.Pins(peer.Place)
+		pins, err := e.pins.OwnPins(peer.Place)
 		if err != nil {
 			return err
 		}
@@ -126,4 +131,8 @@ func (e *env) trusted(peer *ssh.Peer, what string) error {
 	}
 	e.call.Stdout.Printf("%s: %s %s\n", what, peer.Place, hostkey.Describe(peer.Key))
 	return nil
+}
+
+func pinChange(place hostkey.Place) operator.TeamChange {
+	return operator.TeamChange{Kind: operator.ChangePin, Subject: place.String()}
 }

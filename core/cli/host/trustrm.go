@@ -1,12 +1,14 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/hostkey"
 )
 
@@ -18,10 +20,13 @@ type trustRemoveOptions struct {
 func trustRemoveCommand(b Build) *command.Command {
 	opts := new(trustRemoveOptions)
 	return &command.Command{
-		Name:       "rm",
-		Args:       "HOST",
-		Summary:    "remove the pin of a host",
-		Help:       "HOST is an SSH destination, or a host as fleet trust ls shows it.",
+		Name:    "rm",
+		Args:    "HOST",
+		Summary: "remove the pin of a host",
+		Help: `HOST is an SSH destination, or a host as fleet trust ls shows it.
+
+If your team has pinned the same key, fleet removes the team's pin too. If the team has pinned
+another key, fleet removes only yours, and the team's counts from then on.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
@@ -37,7 +42,7 @@ func (opts *trustRemoveOptions) run(ctx context.Context, e *env, c *command.Call
 		return err
 	}
 	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
-	err := e.pins.Remove(ctx, hostkey.Place{Name: name, Chain: chain})
+	err := e.removePin(ctx, hostkey.Place{Name: name, Chain: chain})
 	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
 		return err
 	}
@@ -49,5 +54,37 @@ func (opts *trustRemoveOptions) run(ctx context.Context, e *env, c *command.Call
 	if err != nil {
 		return err
 	}
-	return e.pins.Remove(ctx, place)
+	return e.removePin(ctx, place)
+}
+
+// removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
+func (e *env) removePin(ctx context.Context, place hostkey.Place) error {
+	p, planeErr := operator.KnownPlane(e.call) // this also brings the team's pins up to date
+	own, ownErr := e.pins.OwnPins(place)
+	shared, sharedErr := e.pins.TeamPins(place)
+	if err := cmp.Or(ownErr, sharedErr); err != nil {
+		return err
+	}
+	if len(own) > 0 || len(shared) == 0 {
+		if err := e.pins.Remove(ctx, place); err != nil || len(shared) == 0 {
+			return err
+		}
+	}
+	if len(own) > 0 && !slices.ContainsFunc(shared, func(pin hostkey.Pin) bool { return pin.Key == own[0].Key }) {
+		e.call.Notef("removed your pin; the team's pin %s counts from now on", shared[0].Fingerprint)
+		return nil
+	}
+	if planeErr == nil && p.Team() != nil {
+		if err := p.NoteForTeam(pinChange(place)); err != nil {
+			return err
+		}
+		if err := e.saveTeam(ctx, p, ""); err != nil {
+			return err
+		}
+	}
+	if shared, err := e.pins.TeamPins(place); err != nil || len(shared) == 0 {
+		return err
+	}
+	return fault.New(fault.Refused, "team_pin", "a team that this command does not use has pinned the key of %s", place).
+		WithHint("repeat the command with --team DIR, or leave that team with fleet team forget")
 }

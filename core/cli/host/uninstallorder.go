@@ -49,7 +49,7 @@ func deleteUninstalled(ctx context.Context, o *orderer, ordered []follow.Member)
 			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
-		if _, err := o.Plane.RemoveLink(ctx, m.ID); err != nil {
+		if err := o.Plane.ForgetMachines(ctx, m.ID); err != nil {
 			c.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
 		}
 		c.Notef("%s: deleted at the plane", m.Label())

@@ -19,6 +19,7 @@ func hostUnlinkCommand() *command.Command {
 		Name:       "unlink",
 		Args:       "MACHINE",
 		Summary:    "remove a link",
+		Help:       "This concerns only your computer. A link of your team returns with the next change of the team's directory.",
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.machine},
@@ -41,6 +42,5 @@ func runHostUnlink(ctx context.Context, c *command.Call, opts hostUnlinkOptions)
 	if !found {
 		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
 	}
-	_, err = plane.RemoveLink(ctx, l.Machine)
-	return err
+	return plane.RemoveLinks(ctx, l.Machine)
 }

@@ -135,8 +135,7 @@ func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 	if !errors.As(err, &gone) {
 		return nil
 	}
-	_, err = p.RemoveLink(ctx, gone.Deleted.Machine)
-	return err
+	return p.ForgetMachines(ctx, gone.Deleted.Machine)
 }
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
@@ -149,7 +148,7 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Mac
 	for i, m := range machines {
 		ids[i] = m.ID
 	}
-	if err := p.RemoveLinks(ctx, ids); err != nil {
+	if err := p.ForgetMachines(ctx, ids...); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
 			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}

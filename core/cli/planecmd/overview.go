@@ -30,7 +30,8 @@ func overviewCommand() *command.Command {
 checked, the machines whose orders are stuck, the orders that failed within a day, and the
 machines that a rotation waits for. A silent machine is absent although its agent did not say
 that it stops. Orders are stuck if the machine is present, and one has waited 15 minutes for a
-blocker or for another order, or has processes that the agent cannot end.
+blocker or for another order, or has processes that the agent cannot end. In a team, fleet also names
+the machines that may still accept a key that the team has removed.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -87,7 +88,7 @@ func greet(ctx context.Context, c *command.Call) error {
 }
 
 func printOverview(ctx context.Context, c *command.Call) error {
-	client, err := ask.Connect(c)
+	plane, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
@@ -101,12 +102,43 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	former, err := ask.FormerKeys(ctx, c, plane, client)
+	if err != nil {
+		return err
+	}
 	if c.WantsJSON() {
-		return c.Print(doc)
+		return c.Print(overviewDoc{doc, former})
 	}
 	n := doc.Machines
 	c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
-	return c.Stdout.Columns(concerns(doc))
+	return c.Stdout.Columns(concerns(doc, teamConcerns(plane, former)))
+}
+
+// overviewDoc adds to the plane's overview what only the person's computer knows.
+type overviewDoc struct {
+	wire.Overview
+	FormerKeys []ask.FormerKey `json:"former_keys,omitempty"`
+}
+
+// teamConcerns returns at most two table rows.
+func teamConcerns(plane *operator.Plane, former []ask.FormerKey) (rows [][]string) {
+	v := plane.Team()
+	if v == nil {
+		return nil
+	}
+	var machines []string
+	for _, f := range former {
+		machines = slices.Concat(machines, f.Still, f.Maybe)
+	}
+	slices.Sort(machines)
+	if machines = slices.Compact(machines); len(machines) > 0 {
+		problem := fmt.Sprintf("%d may accept a removed key: %s", len(machines), strings.Join(machines, ", "))
+		rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
+	}
+	if unsaved, _ := plane.TeamChanges(); len(unsaved) > 0 || len(v.Problems) > 0 {
+		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})
+	}
+	return rows
 }
 
 // overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
@@ -149,8 +181,9 @@ func stuckCommand(doc wire.Overview) string {
 // maxConcerns keeps the overview within ten lines.
 const maxConcerns = 8
 
-// concerns returns at most maxConcerns table rows. Each names a problem and a command for investigating it.
-func concerns(doc wire.Overview) (rows [][]string) {
+// concerns returns at most maxConcerns table rows. Each names a problem and a command for investigating it. The
+// rows about the team come on top.
+func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {
 			rows = append(rows, []string{"  " + problem, next})
@@ -188,6 +221,7 @@ func concerns(doc wire.Overview) (rows [][]string) {
 	if len(rows) > maxConcerns { // only if every row applies
 		rows = slices.Delete(rows, leastUrgent, leastUrgent+1)
 	}
+	rows = append(ofTeam, rows...)
 	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
 	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {
 		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}

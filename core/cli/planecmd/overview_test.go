@@ -12,7 +12,7 @@ import (
 func TestOverviewFitsInTenLines(t *testing.T) {
 	some := []wire.MachinePlace{{Name: strings.Repeat("x", 63), ID: clitest.IDWeb}}
 	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 9, Silent: 2, Blocked: 2, Clones: 2, Never: 2}, Silent: some, Blocked: some, Clones: some, Never: some,
-		FailedOrders: 1, StuckOrders: 1, Stuck: some, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true})
+		FailedOrders: 1, StuckOrders: 1, Stuck: some, Stragglers: map[string]int{wire.MaterialURL: 1, wire.MaterialTrust: 1}, GateRefused: &wire.GateRefused{}, CannotWrite: true}, nil)
 	// The overview prints one line before the rows and one after, so eight rows make ten lines.
 	if len(rows) != 8 {
 		t.Error(rows)
@@ -20,7 +20,7 @@ func TestOverviewFitsInTenLines(t *testing.T) {
 }
 
 func TestOverviewNamesMachineWithStuckOrders(t *testing.T) {
-	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 1, Accepting: 1}, StuckOrders: 1, Stuck: []wire.MachinePlace{{Name: "kiosk", ID: clitest.IDWeb}}})
+	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 1, Accepting: 1}, StuckOrders: 1, Stuck: []wire.MachinePlace{{Name: "kiosk", ID: clitest.IDWeb}}}, nil)
 	if len(rows) != 1 || !slices.Equal(rows[0], []string{"  1 with stuck orders: kiosk", "fleet order ls --machine kiosk"}) {
 		t.Error(rows)
 	}

@@ -10,6 +10,18 @@ import (
 	"fleet.example/fleet/core/operator/fanout"
 )
 
+// OpenAdmitted stores the address of a machine that this computer admitted in advance, if the machine has joined.
+func (s *Submitter) OpenAdmitted(ctx context.Context, m fanout.Machine) error {
+	known, err := s.Plane.Address(m.ID)
+	if err == nil && known.Value == "" {
+		_, err = s.openAdmitted(ctx, m, known)
+	}
+	if err != nil && fault.Of(err).Code == "not_joined" {
+		return nil
+	}
+	return err
+}
+
 // openAdmitted gets the sealed address of a machine that this computer admitted in advance, opens it and stores it. For
 // other machines, and if the plane has no sealed address, it returns "known" unchanged.
 func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {

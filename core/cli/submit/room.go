@@ -81,7 +81,7 @@ func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool)
 			return err
 		}
 	}
-	readers := []string{s.Depot.Key.Reader()}
+	readers := s.readers()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
 		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
@@ -97,6 +97,20 @@ func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool)
 		o.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
 	}
 	return nil
+}
+
+// readers returns the keys for which machines seal their output: this computer's, and those of the team.
+func (s *Submitter) readers() []string {
+	own := s.Depot.Key.Reader()
+	readers := []string{own}
+	if v := s.Plane.Team(); v != nil {
+		readers = append(readers, slices.DeleteFunc(v.Readers(), func(r string) bool { return r == own })...)
+	}
+	if len(readers) > wire.MaxDepotReaders {
+		s.Call.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)
+		return readers[:wire.MaxDepotReaders]
+	}
+	return readers
 }
 
 // transferTime is how long the links of an order with files last after its expiry time, at least.

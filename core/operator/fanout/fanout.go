@@ -43,6 +43,8 @@ type Spec struct {
 	ReadsOnly bool
 	// Several allows more than one MACHINE argument.
 	Several bool
+	// AllByDefault selects all machines if the command line selects none.
+	AllByDefault bool
 	// Trailing means that the command accepts further arguments after MACHINE. If flags select the
 	// machines, there is no MACHINE argument, and all arguments go to Selection.Rest.
 	Trailing bool
@@ -140,6 +142,9 @@ var withoutSSH = map[string]string{
 func NoDestination(c *command.Call, m Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
+	if p, err := operator.KnownPlane(c); err == nil && p.AwaitsConfirmation(m.ID) {
+		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
+	}
 	_, usage, _ := strings.Cut(c.Usage, " ")
 	for words, instead := range withoutSSH {
 		if strings.HasPrefix(usage+" ", words+" ") {

@@ -313,7 +313,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := Machine{ID: "m_a", Name: "web; reboot"}
-	if f := fault.Of(NoDestination(&command.Call{}, m)); f.Hint != "fleet host link 'web; reboot' HOST" {
+	if f := fault.Of(NoDestination(&command.Call{Getenv: func(string) string { return "" }}, m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Error(f.Hint)
 	}
 }

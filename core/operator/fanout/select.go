@@ -71,6 +71,7 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 	var o options
 	c.Bind(s.flags(&o))
 	sel := &Selection{Pace: o.Pace, spec: s, filter: f, all: o.all, words: c.Args}
+	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(c.Args) == 0
 	switch {
 	case sel.all && f != (wire.MachineFilter{}):
 		return nil, fault.Usagef("--all and selectors exclude each other")

@@ -5,7 +5,7 @@
 // A pin belongs to one host, port and jump chain, and holds the key and its type.
 // The SSH client offers only algorithms that fit the pin. A key of another type on the
 // server therefore causes no alarm, but a changed key of the same type always does.
-// Only Set creates a pin, after a person confirmed the key.
+// Only Set creates a pin, after a person confirmed the key. The pins of the person's teams count too.
 //
 // The package knows nothing about connections or about how a person is asked.
 package hostkey
@@ -51,6 +51,7 @@ const (
 	ByFingerprint   = "fingerprint"
 	ByKnownHosts    = "known_hosts"
 	ByCertAuthority = "cert-authority"
+	ByTeam          = "team" // a member of the person's team has confirmed it
 )
 
 // Pin is one confirmed key.
@@ -79,13 +80,28 @@ type Store struct{ path string }
 // OpenStore returns the store in the person's state directory.
 func OpenStore(dir string) *Store { return &Store{filepath.Join(dir, "pins.json")} }
 
-// List returns all entries, sorted by name and chain.
+// List returns all entries, sorted by name and chain. It has a team's pin unless the person has pinned the same key.
 func (s *Store) List() ([]Entry, error) {
 	var f pinFile
 	if err := durable.ReadJSON(s.path, &f); err != nil {
 		return nil, err
 	}
-	sort.Slice(f.Entries, func(i, j int) bool {
+	shared, err := s.teamEntries()
+	if err != nil {
+		return nil, err
+	}
+	own := map[Place]string{}
+	for _, e := range f.Entries {
+		for _, pin := range e.Keys {
+			own[Place{e.Name, e.Chain}] = pin.Key
+		}
+	}
+	for _, e := range shared {
+		if len(e.Keys) > 0 && own[Place{e.Name, e.Chain}] != e.Keys[0].Key {
+			f.Entries = append(f.Entries, e)
+		}
+	}
+	sort.SliceStable(f.Entries, func(i, j int) bool {
 		a, b := f.Entries[i], f.Entries[j]
 		return a.Name < b.Name || a.Name == b.Name && a.Chain < b.Chain
 	})
@@ -95,7 +111,15 @@ func (s *Store) List() ([]Entry, error) {
 // Stamp returns a value that changes whenever a pin is added or removed. It only inspects the file's metadata,
 // which is enough because every write replaces the file.
 func (s *Store) Stamp() string {
-	st, err := os.Stat(s.path)
+	stamp := stampOf(s.path)
+	for _, file := range s.teamFiles() {
+		stamp += " " + stampOf(file)
+	}
+	return stamp
+}
+
+func stampOf(file string) string {
+	st, err := os.Stat(file)
 	if err != nil {
 		return "none"
 	}
@@ -106,25 +130,23 @@ func (s *Store) Stamp() string {
 	return fmt.Sprint(inode, " ", st.Size(), " ", st.ModTime().UnixNano())
 }
 
-// Pins returns the keys that are pinned for p.
-func (s *Store) Pins(p Place) ([]Pin, error) {
+// OwnPins returns the keys that the person has pinned for p.
+func (s *Store) OwnPins(p Place) ([]Pin, error) {
 	var f pinFile
-	if err := durable.ReadJSON(s.path, &f); err != nil {
-		return nil, err
-	}
-	for _, e := range f.Entries {
-		if e.Name == p.Name && e.Chain == p.Chain {
-			return e.Keys, nil
-		}
-	}
-	return nil, nil
+	err := durable.ReadJSON(s.path, &f)
+	return pinsOf(f.Entries, p), err
+}
+
+// PinOf returns the pin for a key.
+func PinOf(key ssh.PublicKey, by string) Pin {
+	return Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()), Fingerprint: ssh.FingerprintSHA256(key), By: by}
 }
 
 // Set pins the given key for p, replacing any existing pins. It also stores how the person confirmed the key
 // (see Pin.By).
 func (s *Store) Set(ctx context.Context, p Place, key ssh.PublicKey, by string) error {
-	pin := Pin{Type: key.Type(), Key: base64.StdEncoding.EncodeToString(key.Marshal()),
-		Fingerprint: ssh.FingerprintSHA256(key), By: by, At: wire.TimeTextOf(time.Now())}
+	pin := PinOf(key, by)
+	pin.At = wire.TimeTextOf(time.Now())
 	return s.update(ctx, func(f *pinFile) error {
 		f.drop(p)
 		f.Entries = append(f.Entries, Entry{Name: p.Name, Chain: p.Chain, Keys: []Pin{pin}})

@@ -1,0 +1,85 @@
+package ask
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/team"
+	"fleet.example/fleet/core/wire"
+)
+
+// FormerKey is a key that a team has removed, and that has not gone everywhere.
+type FormerKey struct {
+	Person      string   `json:"person"`
+	Fingerprint string   `json:"fingerprint"`
+	Still       []string `json:"still"` // the machines whose last report has the key
+	// Maybe has the machines that have not reported all of their signers since the removal.
+	Maybe []string `json:"maybe"`
+}
+
+// FormerKeys compares the machines' reports with the keys that the plane's team has removed. It does not look at orders,
+// so an order that has expired changes nothing. A machine of the team that the plane does not list may accept every key.
+func FormerKeys(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client) ([]FormerKey, error) {
+	v := plane.Team()
+	if v == nil || len(v.List.Former) == 0 {
+		return nil, nil
+	}
+	names, err := allMachines(ctx, c, v, client)
+	if err != nil {
+		return nil, err
+	}
+	reports, err := client.Signers(ctx, slices.Collect(maps.Keys(names)))
+	if f := fault.Of(err); f != nil && f.Code != wire.CodeBadRequest && f.Code != wire.CodeNotFound { // an older plane has no reports
+		return nil, err
+	}
+	var all []FormerKey
+	for _, former := range v.List.Former {
+		if key := whereAccepted(former, names, reports, time.Now()); len(key.Still)+len(key.Maybe) > 0 {
+			all = append(all, key)
+		}
+	}
+	return all, nil
+}
+
+// allMachines returns the names of the plane's and the team's machines, by ID.
+func allMachines(ctx context.Context, c *command.Call, v *team.View, client *planeclient.Client) (map[string]string, error) {
+	listed, err := client.Places(ctx, wire.MachineFilter{})
+	if err != nil {
+		return nil, err
+	}
+	names := map[string]string{}
+	for _, m := range listed {
+		names[m.ID] = view.MachineName(m.Name, m.ID)
+	}
+	entries, err := operator.DirsOf(c.Getenv).TeamMachines(v)
+	for _, m := range entries {
+		if _, known := names[m.ID]; !known && !m.Deleted {
+			names[m.ID] = m.Label()
+		}
+	}
+	return names, err
+}
+
+func whereAccepted(former team.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
+	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
+	for id, name := range names {
+		report := reports[id]
+		switch {
+		case slices.ContainsFunc(report.Signers, isKey):
+			key.Still = append(key.Still, name)
+		case report.Incomplete || report.AgeS == nil || *report.AgeS > now.Sub(former.At).Seconds():
+			key.Maybe = append(key.Maybe, name)
+		}
+	}
+	slices.Sort(key.Still)
+	slices.Sort(key.Maybe)
+	return key
+}

@@ -1,0 +1,102 @@
+package host
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/team"
+)
+
+type teamAllowOptions struct {
+	yes bool
+}
+
+func teamAllowCommand(b Build) *command.Command {
+	opts := new(teamAllowOptions)
+	return &command.Command{
+		Name:    "allow",
+		Args:    "[MACHINE…]",
+		Summary: "confirm the programs that the team's links run on this computer",
+		Help: `A link with a ProxyCommand runs that program on your computer, so fleet does not use the link
+until you have confirmed the command. If the command changes, you confirm it again. Orders work
+without a link.`,
+		Max:   -1,
+		Flags: command.Flags{command.Bool(&opts.yes, "yes", "allow the commands without a prompt")},
+		Run:   withEnv(b, opts.run),
+	}
+}
+
+func (opts *teamAllowOptions) run(ctx context.Context, _ *env, c *command.Call) error {
+	p, err := planeWithTeam(c)
+	if err != nil {
+		return err
+	}
+	waiting, err := unconfirmedLinks(c, p)
+	if err != nil {
+		return err
+	}
+	for _, word := range c.Args {
+		if !slices.ContainsFunc(waiting, func(m team.Machine) bool { return m.Name == word || m.ID == word }) {
+			return fault.New(fault.NotFound, "not_found", "no link of %q waits for a confirmation", word).WithHint("fleet team status")
+		}
+	}
+	var commands []string
+	for _, m := range waiting {
+		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
+			c.Notef("%s: %s", m.Label(), m.Link.ProxyCommand)
+			commands = append(commands, m.Link.ProxyCommand)
+		}
+	}
+	if len(commands) == 0 {
+		c.Notef("no link waits for a confirmation")
+		return nil
+	}
+	if err := opts.confirm(ctx, c); err != nil {
+		return err
+	}
+	return p.ChooseTeam(c, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+}
+
+func (opts *teamAllowOptions) confirm(ctx context.Context, c *command.Call) error {
+	if opts.yes {
+		return nil
+	}
+	if !c.Interactive() {
+		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands, add --yes")
+	}
+	agreed, err := confirm(ctx, c, "Run these commands on this computer when you connect (yes/no)? ")
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "no command was allowed")
+}
+
+// unconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
+// their ProxyCommand.
+func unconfirmedLinks(c *command.Call, p *operator.Plane) ([]team.Machine, error) {
+	choice, err := p.TeamChoice()
+	if err != nil {
+		return nil, err
+	}
+	links, err := linksByID(p)
+	if err != nil {
+		return nil, err
+	}
+	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	return slices.DeleteFunc(machines, func(m team.Machine) bool {
+		_, linked := links[m.ID]
+		return linked || m.Link == nil || !slices.Contains(choice.Unconfirmed, m.ID)
+	}), err
+}
+
+func linksByID(p *operator.Plane) (map[string]operator.Link, error) {
+	links, err := p.Links()
+	byID := make(map[string]operator.Link, len(links))
+	for _, l := range links {
+		byID[l.Machine] = l
+	}
+	return byID, err
+}

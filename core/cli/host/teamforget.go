@@ -1,0 +1,74 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+)
+
+func teamForgetCommand(b Build) *command.Command {
+	return &command.Command{
+		Name:    "forget",
+		Args:    "[DIR]",
+		Summary: "stop using a team on this computer",
+		Help: `fleet removes the links, pins and addresses that came from the team, and forgets which list of
+members it has accepted. The directory and the machines do not change. To use the team again, you
+confirm it again.`,
+		Max: 1,
+		Run: withEnv(b, runTeamForget),
+	}
+}
+
+// runTeamForget does not read the directory, which may be gone or invalid.
+func runTeamForget(ctx context.Context, e *env, c *command.Call) error {
+	globals := operator.GlobalsOf(c)
+	dir, err := forgottenDir(e, cmp.Or(c.Arg(0), globals.Team))
+	if err != nil {
+		return err
+	}
+	v, err := e.dirs.TeamAt(dir)
+	if err != nil {
+		return err
+	}
+	planes, err := e.dirs.PlanesOfTeam(dir, v)
+	if err != nil {
+		return err
+	}
+	if v == nil && len(planes) == 0 {
+		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
+	}
+	for _, p := range planes {
+		if err := p.ForgetTeam(ctx); err != nil {
+			return err
+		}
+	}
+	if v == nil {
+		return nil
+	}
+	state, err := e.dirs.TeamState(v.List.Team)
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(state)
+}
+
+// forgottenDir returns the directory that the person has typed, or else that of the current plane's team.
+func forgottenDir(e *env, typed string) (string, error) {
+	if typed != "" {
+		return operator.TeamDir(e.call, typed)
+	}
+	var choice operator.TeamChoice
+	p, err := e.dirs.OpenPlane(operator.GlobalsOf(e.call).Plane)
+	if err == nil {
+		choice, err = p.TeamChoice()
+	}
+	if errors.Is(err, operator.ErrNoPlane) || err == nil && choice.Dir == "" {
+		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithHint("if FLEET_TEAM has named one, run: fleet team forget DIR")
+	}
+	return choice.Dir, err
+}

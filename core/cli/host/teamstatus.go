@@ -1,0 +1,176 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/team"
+)
+
+func teamStatusCommand(b Build) *command.Command {
+	return &command.Command{
+		Name:    "status",
+		Summary: "show the team, and what is left to do",
+		Help: `fleet shows the members, the files that it ignores, and the changes that are not saved. It also
+names the machines that still accept a key that the team has removed, and those that may, because
+they have not reported since. The exit code is 8 while there are such machines.`,
+		Flags: command.JSONFlags(false),
+		Run:   withEnv(b, runTeamStatus),
+	}
+}
+
+const schemaTeam = "fleet.team/v1"
+
+// teamDoc is the JSON document with the schema fleet.team/v1.
+type teamDoc struct {
+	Schema string `json:"schema"`
+	Dir    string `json:"dir"`
+	Plane  string `json:"plane"`
+	List   int64  `json:"list"`
+	// Admin is the value of --team-admin for a new computer.
+	Admin       string          `json:"admin"`
+	People      []team.Person   `json:"people"`
+	Machines    int             `json:"machines"`
+	Ignored     []string        `json:"ignored,omitempty"`
+	Unsaved     int             `json:"unsaved"`
+	Unconfirmed []string        `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand is not allowed
+	FormerKeys  []ask.FormerKey `json:"former_keys,omitempty"`
+}
+
+func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
+	v := p.Team()
+	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
+	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
+	if err != nil {
+		return doc, err
+	}
+	doc.Machines = len(slices.DeleteFunc(machines, func(m team.Machine) bool { return m.Deleted }))
+	unsaved, err := p.TeamChanges()
+	if err != nil {
+		return doc, err
+	}
+	doc.Unsaved = len(unsaved)
+	waiting, err := unconfirmedLinks(c, p)
+	for _, m := range waiting {
+		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
+	}
+	return doc, err
+}
+
+// printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
+func printTeam(c *command.Call, p *operator.Plane, next string) error {
+	doc, err := describeTeam(c, p)
+	return c.Show(doc, err, func() error {
+		c.Stdout.Printf("%s\n", doc.summary())
+		doc.noteUnconfirmed(c)
+		if next != "" {
+			c.Notef("%s", next)
+		}
+		return nil
+	})
+}
+
+func (doc teamDoc) summary() string {
+	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List, view.Count(len(doc.People), "member", "members"), view.Count(doc.Machines, "machine", "machines"))
+}
+
+func (doc teamDoc) noteUnconfirmed(c *command.Call) {
+	if len(doc.Unconfirmed) > 0 {
+		c.Notef("the links of %s run a program on this computer; to see and confirm it, run: fleet team allow", view.Names(doc.Unconfirmed))
+	}
+}
+
+func runTeamStatus(ctx context.Context, _ *env, c *command.Call) error {
+	p, err := planeWithTeam(c)
+	if err != nil {
+		return err
+	}
+	doc, err := describeTeam(c, p)
+	if err != nil {
+		return err
+	}
+	var planeErr error
+	doc.FormerKeys, planeErr = formerKeys(ctx, c, p)
+	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
+		return err
+	}
+	switch {
+	case planeErr != nil:
+		return fmt.Errorf("cannot tell which machines accept a removed key: %w", planeErr)
+	case len(doc.FormerKeys) > 0:
+		return &command.Exit{Status: fault.NotYet}
+	}
+	return nil
+}
+
+func formerKeys(ctx context.Context, c *command.Call, p *operator.Plane) ([]ask.FormerKey, error) {
+	if len(p.Team().List.Former) == 0 {
+		return nil, nil
+	}
+	_, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return ask.FormerKeys(ctx, c, p, client)
+}
+
+func (doc teamDoc) print(c *command.Call, v *team.View) error {
+	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR --team-admin %s\n\n", doc.summary(), doc.Admin)
+	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY"}}
+	for _, person := range doc.People {
+		for _, key := range person.Keys {
+			rows = append(rows, []string{person.Name, roleOf(person, key), fmt.Sprint(len(person.Readers)), key.Fingerprint})
+		}
+	}
+	if err := c.Stdout.Columns(rows); err != nil {
+		return err
+	}
+	for _, problem := range doc.Ignored {
+		c.Stdout.Printf("ignored: %s\n", problem)
+	}
+	if v.Behind {
+		c.Stdout.Printf("Update your copy of the directory. If two administrators wrote the same list and the other one won, run fleet team forget, and then fleet team use.\n")
+	}
+	if v.Settings != nil && v.Settings.Plane != doc.Plane {
+		c.Stdout.Printf("The directory names the plane %s. To follow it, run: fleet team use %s\n", v.Settings.Plane, command.Quote(v.Dir))
+	}
+	if doc.Unsaved > 0 {
+		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
+	}
+	doc.noteUnconfirmed(c)
+	printFormerKeys(c.Stdout, doc.FormerKeys)
+	return nil
+}
+
+func roleOf(person team.Person, key team.Key) string {
+	switch {
+	case key.Limited:
+		return "limited"
+	case person.Admin && key.AddedWith == "":
+		return "administrator"
+	}
+	return "member"
+}
+
+// printFormerKeys names every machine, because a list with gaps would make a person stop too early.
+func printFormerKeys(out *command.Text, keys []ask.FormerKey) {
+	for _, key := range keys {
+		if len(key.Still) > 0 {
+			out.Printf("%s's key %s is still accepted by: %s\n", key.Person, key.Fingerprint, strings.Join(key.Still, ", "))
+		}
+		if len(key.Maybe) > 0 {
+			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
+		}
+	}
+	if len(keys) > 0 {
+		out.Printf("A machine removes a key when it gets the team's list. To send the list again, run: fleet team sync\n")
+	}
+}

@@ -1,0 +1,82 @@
+package hostkey
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+)
+
+// TeamPinsFile is the name of the file with a team's pins, in that team's directory of the state. It holds a list of
+// Entry. A member of the team has confirmed each key.
+const TeamPinsFile = "pins.json"
+
+func (s *Store) teamFiles() []string {
+	teams := filepath.Join(filepath.Dir(s.path), "teams")
+	entries, _ := os.ReadDir(teams) // most people have no team
+	files := make([]string, len(entries))
+	for i, e := range entries {
+		files[i] = filepath.Join(teams, e.Name(), TeamPinsFile)
+	}
+	return files
+}
+
+// teamEntries returns the pins of all teams. A place can have several entries.
+func (s *Store) teamEntries() ([]Entry, error) {
+	var all []Entry
+	for _, file := range s.teamFiles() {
+		var entries []Entry
+		if err := durable.ReadJSON(file, &entries); err != nil {
+			return nil, err
+		}
+		all = append(all, entries...)
+	}
+	return all, nil
+}
+
+// TeamPins returns the keys that teams have pinned for p.
+func (s *Store) TeamPins(p Place) ([]Pin, error) {
+	entries, err := s.teamEntries()
+	return pinsOf(entries, p), err
+}
+
+func pinsOf(entries []Entry, p Place) (pins []Pin) {
+	for _, e := range entries {
+		if e.Name == p.Name && e.Chain == p.Chain {
+			pins = append(pins, e.Keys...)
+		}
+	}
+	return pins
+}
+
+// CodeDisputed is the code of the error for a server with two different pins.
+const CodeDisputed = "host_key_disputed"
+
+// Pins returns the keys that the person or a team has pinned for p. If they differ, it returns an error, because fleet
+// cannot know which one is right (R2).
+func (s *Store) Pins(p Place) ([]Pin, error) {
+	own, ownErr := s.OwnPins(p)
+	shared, sharedErr := s.TeamPins(p)
+	if err := cmp.Or(ownErr, sharedErr); err != nil || len(shared) == 0 {
+		return own, err
+	}
+	all := slices.CompactFunc(slices.Concat(own, shared), func(a, b Pin) bool { return a.Key == b.Key })
+	if len(all) == 1 {
+		return all, nil
+	}
+	var said []string
+	for _, pin := range all {
+		who := "you have pinned "
+		if pin.By == ByTeam {
+			who = "the team has pinned "
+		}
+		said = append(said, who+pin.Fingerprint)
+	}
+	return nil, fault.New(fault.HostKey, CodeDisputed, "host key disputed: %s: %s", p, strings.Join(said, ", and ")).
+		WithHint("check the fingerprint on the host, and confirm it with fleet trust; to take the team's pin instead, run:\nfleet trust rm %s", command.Quote(p.String()))
+}
