@@ -1,9 +1,34 @@
 #!/bin/sh
-# An example for planed serve --notify that posts the document to the URL in NOTIFY_URL. It needs curl.
+# An example for planed serve --notify that posts the document to a webhook. It needs curl.
+#
+#   NOTIFY_URL     the webhook
+#   NOTIFY_FORMAT  optional: "text" posts only the field "text", for a service that refuses other fields
+#
+# It adds the summary to the document as "text" and as "content", the fields that chat services show.
 set -eu
 : "${NOTIFY_URL:?}"
+
+# quoted prints its argument as a string of JSON, which is also a string of curl's configuration.
+quoted() { printf '"%s"' "$(printf %s "$1" | tr -d '[:cntrl:]' | sed 's/[\\"]/\\&/g')"; }
+
+case $NOTIFY_URL in https://chat.googleapis.com/*) : "${NOTIFY_FORMAT:=text}" ;; esac
+message=$(quoted "fleet: ${FLEET_SUMMARY:-}")
+document=$(cat)
+case ${NOTIFY_FORMAT:-} in
+text) body="{\"text\":$message}" ;;
+'') body="{\"text\":$message,\"content\":$message,${document#?}" ;;
+*) echo "NOTIFY_FORMAT must be text or empty" >&2; exit 2 ;;
+esac
+
 # The URL often contains a secret, so it is not an argument: other users can see arguments.
-exec curl --silent --show-error --fail --max-time 25 --output /dev/null \
+status=$(printf '%s\n' "$body" | curl --silent --show-error --globoff --max-time 25 --output /dev/null --write-out '%{http_code}' \
   --header 'Content-Type: application/json' --data-binary @- --config /dev/fd/3 3<<END
-url = "$NOTIFY_URL"
+url = $(quoted "$NOTIFY_URL")
 END
+)
+case $status in
+2??) ;;
+# A redirect is not followed, because it often leads to a login page that answers with 200.
+3??) echo "the webhook answered with a redirect ($status); put the final URL into NOTIFY_URL" >&2; exit 1 ;;
+*) echo "the webhook answered with status $status" >&2; exit 22 ;;
+esac

@@ -117,7 +117,10 @@ type Overview struct {
 	// Machines listed in MaterialRotation.Leave are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
 	GateRefused *GateRefused   `json:"gate_refused,omitempty"`
-	CannotWrite bool           `json:"cannot_write"` // the last write to the store failed
+	// Expiring lists the certificates of the plane and the caller's tokens that expire soon, the earliest first. Owners
+	// see all tokens.
+	Expiring    []Expiry `json:"expiring,omitempty"`
+	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
 }
 
 // StuckAfter is how long an order must have waited on a machine that is present to count as stuck.

@@ -102,6 +102,9 @@ type MaterialRotation struct {
 	EndedAt   *Time  `json:"ended_at"`          // null while the rotation runs
 	Waiting   string `json:"waiting,omitempty"` // a human-readable description of what the step is waiting for
 	Problem   string `json:"problem,omitempty"` // what a person has to fix
+	// RequestHost is the Host header of this request as the plane got it. It is set while a rotation of the URL waits for
+	// a request to the new URL, so that a client can notice a proxy that changes the header.
+	RequestHost string `json:"request_host,omitempty"`
 
 	Machines   RotationMachines    `json:"machines"`
 	Uses       RotationUses        `json:"uses"`

@@ -5,12 +5,15 @@ const SchemaNotification = "fleet.notification/v1"
 
 // Values of Notification.Event.
 const (
-	NotifyAbsent      = "machine.absent"
-	NotifyReturned    = "machine.returned"
-	NotifyBlocked     = "machine.blocked"
-	NotifyUnblocked   = "machine.unblocked"
-	NotifyClone       = "machine.clone_suspected"
-	NotifyOrderFailed = "order.failed"
+	NotifyAbsent       = "machine.absent"
+	NotifyReturned     = "machine.returned"
+	NotifyBlocked      = "machine.blocked"
+	NotifyUnblocked    = "machine.unblocked"
+	NotifyClone        = "machine.clone_suspected"
+	NotifyOrderFailed  = "order.failed"
+	NotifyManyAbsent   = "machines.absent"
+	NotifyManyReturned = "machines.returned"
+	NotifyExpiring     = "plane.expiring"
 )
 
 // Notification is the JSON document that the plane writes to the standard input of the program given with
@@ -28,4 +31,19 @@ type Notification struct {
 	// Batch is set if the event stands for all failures of a batch of several machines. Machine and Order then
 	// describe the first failure.
 	Batch *Batch `json:"batch,omitempty"`
+	// Group is set for NotifyManyAbsent and NotifyManyReturned. Machine is then empty.
+	Group *MachineGroup `json:"group,omitempty"`
+	// Expiry is set for NotifyExpiring. Machine is then empty.
+	Expiry *Expiry `json:"expiry,omitempty"`
+}
+
+// MaxGroupNames limits MachineGroup.First.
+const MaxGroupNames = 100
+
+// MachineGroup describes machines that became absent or returned together.
+type MachineGroup struct {
+	Count int            `json:"count"`
+	First []MachinePlace `json:"first"` // up to MaxGroupNames of the machines, sorted by name
+	// CutOff is true if no machine at all was present, which points to the plane's own network.
+	CutOff bool `json:"cut_off"`
 }

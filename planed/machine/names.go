@@ -31,6 +31,9 @@ func CheckLabels(labels map[string]string) error {
 			return fmt.Errorf("label %s: %q looks like a network address, which the plane does not store", k, v)
 		}
 	}
+	if _, err := AllowedSilence(labels); err != nil {
+		return err
+	}
 	if value, ok := labels[IntervalLabel]; ok {
 		_, err := parseOwnInterval(value)
 		return err

@@ -43,8 +43,8 @@ func (p Policy) SilenceAt(interval time.Duration) time.Duration {
 func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinGap() }
 
 // Epoch describes the plane's most recent downtime. Opened is when the store was opened. Alive is the last time
-// the previous process was known to be running, or zero for a new store. A clock jump or a suspend of the
-// plane's host is treated as a restart.
+// the previous process was known to be running, or zero for a new store. A clock jump, a pause of the process or
+// a suspend of the plane's host is treated as a restart.
 type Epoch struct {
 	Opened, Alive time.Time
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -80,36 +81,96 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	if err := n.compare(ctx, now); err != nil {
 		return err
 	}
+	gathering, err := n.formWaves(ctx, now)
+	if err != nil {
+		return err
+	}
+	started := time.Now()
+	n.sendOutbox(ctx)
 	for c, s := range n.waiting {
-		if ctx.Err() != nil || time.Since(now) > roundLimit {
+		if ctx.Err() != nil || time.Since(started) > roundLimit {
 			break
 		}
-		if now.Before(s.due) {
+		if now.Before(s.due) || c.kind == absent && gathering[n.begins(c)] {
 			continue
 		}
-		doc, err := n.about(ctx, c.machine, s)
-		if err != nil {
+		if err := n.reportOne(ctx, c, s, now); err != nil {
 			return err
 		}
-		begins := n.state.Reported[c.machine]&c.kind == 0
-		if doc != nil && c.kind == absent && !begins {
-			// As in settling, but with the interval of this machine, which can be longer than the plane's.
-			interval := time.Duration(doc.Machine.IntervalS * float64(time.Second))
-			if settled := s.noticed.Add(n.Policy.SilenceAt(interval) * 3 / 2); now.Before(settled) {
-				s.due = settled
-				continue
-			}
-		}
-		if doc != nil && describe(doc, c.kind, begins) && !n.attempt(ctx, doc, s) {
-			continue
-		}
-		if n.state.Reported[c.machine] ^= c.kind; n.state.Reported[c.machine] == 0 {
-			delete(n.state.Reported, c.machine)
-		}
-		delete(n.waiting, c)
-		n.changed = true
 	}
 	return nil
+}
+
+// reportOne sends the notification about a condition of one machine.
+func (n *Notifier) reportOne(ctx context.Context, c condition, s *scheduled, now time.Time) error {
+	if c.kind == absent { // judge it again, because it may have waited for a wave or for another attempt
+		if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
+			return err
+		}
+	}
+	doc, err := n.about(ctx, c.machine, s)
+	if err != nil {
+		return err
+	}
+	if doc == nil || !describe(doc, c.kind, n.begins(c)) || n.attempt(ctx, doc, s) {
+		n.markReported(c)
+	}
+	return nil
+}
+
+// begins reports whether a waiting condition has begun. If not, it has ended.
+func (n *Notifier) begins(c condition) bool { return n.state.Reported[c.machine]&c.kind == 0 }
+
+func (n *Notifier) markReported(c condition) {
+	n.state.Reported[c.machine] ^= c.kind
+	if n.state.Reported[c.machine] == 0 {
+		delete(n.state.Reported, c.machine)
+	}
+	delete(n.waiting, c)
+	n.changed = true
+}
+
+// ripen decides whether an absence or a return is worth reporting, and sets s.ripe accordingly.
+func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now time.Time) error {
+	row, err := n.row(ctx, c.machine)
+	if err != nil {
+		return err
+	}
+	if row == nil {
+		s.ripe = time.Time{}
+		n.markReported(c)
+		return nil
+	}
+	var wait time.Duration
+	if n.begins(c) {
+		allowed, _ := machine.AllowedSilence(row.Labels) // ignore a bad value, which an older planed accepts
+		if allowed > 0 {
+			// Look again from time to time, because the label can change.
+			wait = min(allowed-max(0, now.Sub(row.LastCheck)), n.Policy.Silence())
+		}
+	} else {
+		wait = n.untilSettled(row, s.noticed, now)
+	}
+	if wait > 0 {
+		s.ripe = time.Time{}
+		s.due = now.Add(wait)
+		return nil
+	}
+	s.ripe = cmp.Or(s.ripe, now)
+	s.name = row.Name
+	return nil
+}
+
+// untilSettled returns how long to wait before a machine that is present again can count as returned, or 0 if it does.
+// Presence is not enough, because it outlasts the last check by the whole presence limit. The machine must have checked
+// after the settling time, and must not have missed a check since.
+func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.Duration {
+	policy := n.Policy.For(row.Told.Interval)
+	settled := noticed.Add(policy.Silence() * 3 / 2)
+	if row.LastCheck.Before(settled) || now.Sub(row.LastCheck) > policy.Longest()+2*policy.MinGap() {
+		return max(settled.Sub(now), policy.MinGap()/2)
+	}
+	return 0
 }
 
 // describe fills in doc.Event and doc.Summary. It returns false if the change needs no notification.

@@ -8,7 +8,8 @@
 //     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.
 //   - A flapping machine is reported once, because a condition is considered over only after it has been clear
-//     for a while (see Notifier.settling).
+//     for a while (see Notifier.settling). A machine has returned only if it still checks after that.
+//   - Machines that become absent or return together are one event (see waves.go).
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
 //     one round, but it loses none.
@@ -27,6 +28,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/redact"
@@ -51,7 +53,7 @@ type Duty interface {
 	Save(ctx context.Context, term int64, state []byte) error
 }
 
-// Config configures a Notifier. All fields except Duty are required.
+// Config configures a Notifier. All fields except Duty and Expiry are required.
 type Config struct {
 	Store  Store
 	Policy machine.Policy
@@ -60,23 +62,28 @@ type Config struct {
 	Send   func(context.Context, *wire.Notification) error
 	Log    hclog.Logger
 	Duty   Duty
+	Expiry *expiry.Watch
 }
 
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
-	failure atomic.Pointer[string]
-	state   state
-	term    int64                      // the leadership term (see Duty.Hold) in which the state was loaded
-	changed bool                       // the state has unsaved changes
-	waiting map[condition]*scheduled   // conditions whose start or end has not been reported yet
-	batches map[batchName]*failedBatch // the batches that were read in this round
+	failure    atomic.Pointer[string]
+	state      state
+	term       int64                      // the leadership term (see Duty.Hold) in which the state was loaded
+	changed    bool                       // the state has unsaved changes
+	waiting    map[condition]*scheduled   // conditions whose start or end has not been reported yet
+	expiryRead time.Time                  // when reportExpiring last looked
+	batches    map[batchName]*failedBatch // the batches that were read in this round
 }
 
 // scheduled is an event that waits to be sent.
 type scheduled struct {
 	noticed, due time.Time
 	failures     int
+	// For an absence or a return: ripe is when it was found worth reporting, and name is the name of the machine.
+	ripe time.Time
+	name string
 }
 
 const (
@@ -114,21 +121,27 @@ func (n *Notifier) Run(ctx context.Context) {
 		if !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()
 	}
 }
 
-// about returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
-// event.
-func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.Notification, error) {
+// row returns the row of a machine, or nil if the machine was deleted.
+func (n *Notifier) row(ctx context.Context, id string) (*machine.Row, error) {
 	row, err := n.Store.Machine(ctx, id)
 	if _, gone := errors.AsType[*store.GoneError](err); gone || errors.Is(err, store.ErrNotFound) {
 		return nil, nil
 	}
-	if err != nil {
+	return row, err
+}
+
+// about returns a notification about a machine, or nil if the machine was deleted. The caller fills in the
+// event.
+func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.Notification, error) {
+	row, err := n.row(ctx, id)
+	if row == nil || err != nil {
 		return nil, err
 	}
 	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticed}, Plane: n.URL(),

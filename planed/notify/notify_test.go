@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
@@ -31,12 +33,17 @@ type plane struct {
 	batch   wire.Batch     // the batch of those orders that have one
 	refuse  string         // sending fails for this machine
 	sent    []string
-	own     machine.OwnInterval // of every machine
+	own     machine.OwnInterval  // of every machine
+	last    map[string]time.Time // the last check of each machine that has stopped checking
+	labels  map[string]map[string]string
+	offline bool // all sending fails
+	watch   *expiry.Watch
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &plane{t: t, file: filepath.Join(t.TempDir(), "notified.json"), trouble: map[string]trouble{"web": 0, "db": 0}}
+		p := &plane{t: t, file: filepath.Join(t.TempDir(), "notified.json"), trouble: map[string]trouble{"web": 0, "db": 0},
+			last: map[string]time.Time{}, labels: map[string]map[string]string{}}
 		p.start()
 		defer func() { p.stop() }()
 		test(p)
@@ -46,7 +53,7 @@ func withPlane(t *testing.T, test func(*plane)) {
 func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
-		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger()})
+		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch})
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -82,7 +89,7 @@ func (p *plane) expect(within time.Duration, want ...string) {
 func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if doc.Machine.ID == p.refuse {
+	if p.offline || p.refuse != "" && doc.Machine.ID == p.refuse {
 		return errors.New("the mail server is down")
 	}
 	p.sent = append(p.sent, doc.Summary)
@@ -93,7 +100,10 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, t := range p.trouble {
-		if t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
+		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
+			t |= absent
+		}
+		if t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
 			found = append(found, wire.MachinePlace{ID: id})
 		}
 	}
@@ -106,7 +116,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	if _, ok := p.trouble[id]; !ok {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
-	return &machine.Row{ID: id, Told: machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
+	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Told: machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }

@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/wire"
 )
 
 // state is the content of Config.File.
@@ -15,6 +16,9 @@ type state struct {
 	Reported map[string]trouble `json:"reported"` // by machine ID
 	Audit    uint64             `json:"audit"`    // the last audit entry that was read
 	Orders   []endedOrder       `json:"orders"`
+	// An older planed ignores the following fields.
+	Outbox []queued      `json:"outbox,omitempty"`
+	Warned []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.

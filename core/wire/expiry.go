@@ -1,0 +1,36 @@
+package wire
+
+import "time"
+
+// Values of Expiry.Kind.
+const (
+	ExpiryCertificate  = "certificate"       // the file of planed serve --tls-cert
+	ExpiryPages        = "pages_certificate" // the file of planed serve --pages-tls-cert
+	ExpiryIntermediate = "intermediate"
+	ExpiryRoot         = "root"
+	ExpiryToken        = "token"
+)
+
+// Expiry is a certificate of the plane or a token that expires soon, or a certificate that has expired.
+type Expiry struct {
+	Kind      string `json:"kind"`
+	Name      string `json:"name,omitempty"` // the name of a token
+	ExpiresAt Time   `json:"expires_at"`
+	Expired   bool   `json:"expired"`
+}
+
+// Summary returns one line for a person.
+func (e Expiry) Summary() string {
+	what := "the plane's " + e.Kind
+	switch e.Kind {
+	case ExpiryToken:
+		what = "the token " + e.Name
+	case ExpiryPages:
+		what = "the certificate of the pages"
+	}
+	verb := " expires on "
+	if e.Expired {
+		verb = " expired on "
+	}
+	return what + verb + e.ExpiresAt.UTC().Format(time.DateOnly)
+}
