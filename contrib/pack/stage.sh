@@ -47,6 +47,7 @@ fleet-plane)
   done
   put 644 share/fleet "$source/contrib/prometheus/fleet.rules.yml"
   put 644 share/fleet "$source/contrib/prometheus/fleet.dashboard.json"
+  put 644 share/fleet/proxy "$source"/contrib/proxy/*
   put 755 share/fleet/notify "$source"/contrib/notify/*.sh
   ;;
 *) echo "usage: contrib/pack/stage.sh fleet|fleet-plane BIN DIR" >&2; exit 2 ;;

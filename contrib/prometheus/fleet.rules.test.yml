@@ -219,5 +219,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: c}
             exp_annotations:
-              summary: A planed cannot write to its database.
-              description: "It answers with 503 until the database is back. Its log names the reason."
+              summary: A planed cannot write to its database, or its certificate has expired.
+              description: "Its /healthz answers with 503. planed status names the reason."
+
+  - interval: 1m
+    input_series:
+      - {series: 'fleet_expiring{kind="certificate"}', values: '1x30'}
+      - {series: 'fleet_expiring{kind="token"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: FleetExpiresSoon
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: certificate}
+            exp_annotations:
+              summary: "Something of the kind certificate expires soon, or has expired."
+              description: "planed status names it and the date."

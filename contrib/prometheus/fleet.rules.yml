@@ -2,6 +2,7 @@
 # --metrics-listen. The metrics contain no names of machines. To find the machines, use
 # fleet ls, fleet show and fleet rotate gate --status.
 # Every replica reports the gauges of the whole fleet, so the rules take their maximum.
+# Prometheus 3 stores the bucket label 60 as 60.0, so the rules match both forms.
 groups:
   - name: fleet-plane
     rules:
@@ -19,8 +20,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: A planed cannot write to its database.
-          description: "It answers with 503 until the database is back. Its log names the reason."
+          summary: A planed cannot write to its database, or its certificate has expired.
+          description: "Its /healthz answers with 503. planed status names the reason."
       - alert: FleetStoreCannotWrite
         expr: fleet_store_write_error == 1
         for: 1m
@@ -28,6 +29,13 @@ groups:
         annotations:
           summary: The plane cannot write its store.
           description: "The plane still responds to checks, but cannot save changes. Run planed status on the plane's host to see the reason. Usually the disk is full."
+      - alert: FleetExpiresSoon
+        expr: max by (kind) (fleet_expiring) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Something of the kind {{ $labels.kind }} expires soon, or has expired."
+          description: "planed status names it and the date."
       - alert: FleetPlaneSheds
         expr: sum(rate(fleet_requests_shed_total[5m])) > 0
         for: 10m
@@ -117,7 +125,7 @@ groups:
       # hour, the machine was awake recently and could not renew it.
       - alert: FleetCertificatesNotRenewed
         expr: |
-          max(fleet_machine_certificate_remaining_seconds_bucket{le="3600"}) - max(fleet_machine_certificate_remaining_seconds_bucket{le="0"})
+          max(fleet_machine_certificate_remaining_seconds_bucket{le=~"3600|3600.0"}) - max(fleet_machine_certificate_remaining_seconds_bucket{le=~"0|0.0"})
             > 0.1 * max(fleet_machine_certificate_remaining_seconds_count)
         for: 15m
         labels: {severity: critical}
@@ -126,7 +134,7 @@ groups:
           description: "They should have been renewed hours ago. planed ca show says whether the intermediate CA is still valid."
       - alert: FleetClocksDiffer
         expr: |
-          sum(rate(fleet_clock_skew_seconds_count[15m])) - sum(rate(fleet_clock_skew_seconds_bucket{le="60"}[15m]))
+          sum(rate(fleet_clock_skew_seconds_count[15m])) - sum(rate(fleet_clock_skew_seconds_bucket{le=~"60|60.0"}[15m]))
             > 0.01 * sum(rate(fleet_clock_skew_seconds_count[15m]))
         for: 30m
         labels: {severity: warning}

@@ -44,6 +44,24 @@ func TestRulesPassPromtool(t *testing.T) {
 	run(t, nil, tool, "test", "rules", "fleet.rules.test.yml")
 }
 
+func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
+	tool := promtool(t)
+	dir := t.TempDir()
+	for _, name := range []string{"fleet.rules.yml", "fleet.rules.test.yml"} {
+		b, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if name == "fleet.rules.test.yml" {
+			b = regexp.MustCompile(`le="(\d+)"`).ReplaceAll(b, []byte(`le="$1.0"`))
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(t, nil, tool, "test", "rules", filepath.Join(dir, "fleet.rules.test.yml"))
+}
+
 func TestEveryRuleHasATest(t *testing.T) {
 	rules, err := os.ReadFile("fleet.rules.yml")
 	if err != nil {

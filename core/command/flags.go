@@ -181,6 +181,15 @@ func (list Flags) lookup(name string) *Flag {
 	return nil
 }
 
+// Names returns the names of the flags, without their aliases.
+func (list Flags) Names() []string {
+	names := make([]string, len(list))
+	for i, f := range list {
+		names[i] = f.name
+	}
+	return names
+}
+
 func (list Flags) has(name string) bool { return list.lookup(name) != nil }
 
 // shown returns the flags that appear in the help.

@@ -53,6 +53,7 @@ type Status struct {
 	AuditBytes   int64          `json:"audit_bytes"`   // size of the audit entries in bytes
 	Notify       string         `json:"notify_error,omitempty"`
 	AuditSink    string         `json:"audit_sink_error,omitempty"`
+	Expiring     []wire.Expiry  `json:"expiring,omitempty"`
 	Gate         *Gate          `json:"gate,omitempty"`
 	Replicas     []Replica      `json:"replicas,omitempty"` // only on PostgreSQL
 }

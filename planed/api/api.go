@@ -20,6 +20,7 @@ import (
 
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/login"
@@ -50,6 +51,8 @@ type Config struct {
 	Pages map[string]http.Handler
 	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
 	PagesURL string
+	// Expiry finds the certificates and tokens that expire soon. It can be nil.
+	Expiry *expiry.Watch
 	// MaxConcurrent is the maximum number of concurrent requests per class of caller (see callerClass). Zero
 	// means 1024. Excess requests get a 503, so that they do not slow down those in progress (R19).
 	MaxConcurrent int
@@ -114,6 +117,9 @@ func New(c Config) *API {
 	}
 	a.failures = login.Limiter{Now: c.Now}
 	a.metrics = newMetrics(c.Store, c.Policy, c.Now)
+	if c.Expiry != nil {
+		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})
+	}
 	a.engines = map[string]*rotation.Engine{}
 	for _, rt := range Routes {
 		if rt.Who.gated() {

@@ -23,6 +23,7 @@ const (
 
 var (
 	errDraining   = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed is stopping"}}
+	errExpired    = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the certificate of this planed has expired"}}
 	errNoDatabase = &refusal{http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "this planed cannot write to its database"}}
 )
 
@@ -47,6 +48,9 @@ func (a *API) unhealthy() error {
 	}
 	if a.Member != nil && !a.Member.Ready() {
 		return errCutOff
+	}
+	if a.Expiry.Refused(a.Now()) {
+		return errExpired
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -75,6 +79,13 @@ func (a *API) healthz(c *call) error {
 
 // MetricsHandler serves /metrics and the profiles below /debug/pprof/.
 func (a *API) MetricsHandler() http.Handler {
+	mux := a.MetricsWithoutProfiles()
+	mux.HandleFunc("GET /debug/pprof/{name}", profile)
+	return mux
+}
+
+// MetricsWithoutProfiles serves only /metrics. It is for a listener that other hosts can reach.
+func (a *API) MetricsWithoutProfiles() *http.ServeMux {
 	own := prometheus.NewRegistry()
 	own.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "fleet_healthy", Help: "1 if /healthz succeeds."}, func() float64 {
 		if a.unhealthy() != nil {
@@ -86,7 +97,6 @@ func (a *API) MetricsHandler() http.Handler {
 	// While the database is unreachable, still serve the metrics that do not need it.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{own, a.metrics.registry},
 		promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 10 * time.Second, ErrorHandling: promhttp.ContinueOnError}))
-	mux.HandleFunc("GET /debug/pprof/{name}", profile)
 	return mux
 }
 

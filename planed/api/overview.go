@@ -14,7 +14,7 @@ import (
 // overview handles GET /v1/overview. It reads only the rows of machines that have unfinished orders.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
-	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStuck, a.addStragglers} {
+	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStuck, a.addStragglers, a.addExpiring} {
 		if err := add(c, &doc); err != nil {
 			return err
 		}

@@ -57,7 +57,11 @@ func (a *API) rotation(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answerOr(a.rotationView(c.ctx(), e, s))
+	doc, err := a.rotationView(c.ctx(), e, s)
+	if e.Kind == wire.MaterialURL && doc.Step == wire.StepWiden {
+		doc.RequestHost = c.r.Host
+	}
+	return c.answerOr(doc, err)
 }
 
 // steers reports whether the caller may start, advance or abort a rotation. Only owners may, and their tokens only for

@@ -26,8 +26,8 @@ type Source interface {
 
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
 // It reads the entries from the store in the background, so a slow or full sink never delays a change;
-// it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog
-// cannot be read back, so it receives only new entries.
+// it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog and
+// standard output cannot be read back, so they receive only new entries.
 type Sink struct {
 	last  wire.AuditHead // the last entry in the file
 	from  uint64
@@ -41,9 +41,16 @@ type Sink struct {
 	err error
 }
 
-// OpenSink opens a file, or the system log if target is "syslog". head is the
+// OpenSink opens a file, the system log if target is "syslog", or standard output if it is "-". head is the
 // current end of the log.
 func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
+	if target == "-" || target == "/dev/stdout" {
+		write := func(line []byte) error {
+			_, err := os.Stdout.Write(line)
+			return err
+		}
+		return &Sink{from: head.Seq, write: write, close: func() error { return nil }}, nil
+	}
 	if target == "syslog" {
 		w, err := syslog.New(syslog.LOG_NOTICE|syslog.LOG_AUTHPRIV, "planed")
 		if err != nil {

@@ -96,8 +96,8 @@ func TestServeRefusesUnusableGateToken(t *testing.T) { // R24, R26
 	}
 	os.Remove(file)
 	planed(t, "gate", "new", file)
-	os.Chmod(file, 0o640)
-	refused("0640", serve...)
+	os.Chmod(file, 0o644)
+	refused("0644", serve...)
 	os.Chmod(file, 0o600)
 	if err := os.WriteFile(file+".other", []byte("nonsense"), 0o600); err != nil {
 		t.Fatal(err)

@@ -68,6 +68,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
 	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))
+	c.Notef("  behind a proxy with a public certificate, or with --tls-cert, use --ca-pin system instead")
 	return nil
 }
 

@@ -18,6 +18,7 @@ import (
 // Main runs planed and returns its exit code.
 func Main(args []string, io command.IO, version string) int {
 	app := App(version)
+	app.Config = func() (map[string]string, error) { return loadSettings(io.Getenv, serveCommand(version).Flags.Names()) }
 	keepOwner(app.Commands)
 	whole := func() *command.App { return app }
 	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
@@ -75,6 +76,7 @@ func keepOwner(commands []*command.Command) {
 			continue
 		}
 		k.Run = func(ctx context.Context, c *command.Call) error {
+			datadir.UndoFSGroup(givenDataDir(c))
 			after := datadir.KeepOwner(givenDataDir(c))
 			err := run(ctx, c)
 			if own := after(); err == nil && own != nil {

@@ -2,10 +2,8 @@ package cli
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -112,6 +110,9 @@ func printStatus(out *command.Text, s admin.Status) error {
 	}
 	stored("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
 	stored("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
+	for _, e := range s.Expiring {
+		line("expiry", "%s", e.Summary())
+	}
 	if s.Notify != "" {
 		line("notify", "the --notify program has failed: %s", s.Notify)
 	}
@@ -173,44 +174,6 @@ func checkCommand() *command.Command {
 	}
 }
 
-func backupCommand() *command.Command {
-	return &command.Command{
-		Name: "backup", Args: "FILE", Summary: "write a consistent copy of the store to FILE", Min: 1, Max: 1,
-		Help: "FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in\n" +
-			"the format of sha256sum. The backup does not contain the certificates and keys in the data\n" +
-			"directory. A plane cannot use the backup directly: planed restore turns it into a store.",
-		Flags: command.Flags{dataFlag()},
-		Run: func(ctx context.Context, c *command.Call) error {
-			return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-				return backup(ctx, c.Arg(0), m)
-			})
-		},
-	}
-}
-
-// backup writes a backup and its checksum to new files.
-func backup(ctx context.Context, file string, m admin.Maintenance) error {
-	return createFile(file, "write the backup", func(f *os.File) error {
-		if err := m.Backup(ctx, f); err != nil {
-			return err
-		}
-		if err := datadir.MarkBackup(f.Name(), time.Now()); err != nil {
-			return err
-		}
-		if _, err := f.Seek(0, io.SeekStart); err != nil {
-			return err
-		}
-		sum := sha256.New()
-		if _, err := io.Copy(sum, f); err != nil {
-			return err
-		}
-		// Write the checksum before createFile gives the backup its final name. Every complete
-		// backup therefore has a checksum.
-		line := fmt.Sprintf("%x  %s\n", sum.Sum(nil), filepath.Base(file))
-		return durable.WriteFile(file+restore.SumSuffix, []byte(line), 0o600)
-	})
-}
-
 // createFile creates a file with mode 0600, and never replaces an existing one. write() fills and verifies a
 // temporary file, which then gets the final name. The "does" argument describes the task in error messages, for
 // example "write the backup".
@@ -245,6 +208,7 @@ type restoreOptions struct {
 	replayAudit         string
 	databaseLost        bool
 	acceptLostDeletions bool
+	acceptOtherRoot     bool
 }
 
 func restoreCommand() *command.Command {
@@ -261,6 +225,9 @@ which is the file of serve --audit-sink or the output of fleet audit --jsonl. It
 the machines that cannot reconnect by themselves. If you have no such copy, accept the risk
 with --accept-lost-deletions.
 
+On a new host, first copy the saved files of the data directory. The restore refuses a
+directory whose root the machines of the backup do not trust.
+
 The previous store is kept in the data directory as ` + restore.FormerFile + `.
 
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
@@ -268,6 +235,7 @@ store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
 			command.Bool(&opts.databaseLost, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
+			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore although the machines do not trust the root in the data directory"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error {
 			dir, err := dataDir(c)
@@ -275,13 +243,13 @@ store to a new database with planed migrate.`,
 				return err
 			}
 			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
-				DatabaseLost: opts.databaseLost, Now: time.Now}
+				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
 			}
 			if _, err := datadir.Open(dir); err != nil {
-				return err
+				return fault.Of(err).WithHint("%s", restore.SavedFiles(dir))
 			}
 			r, err := restore.Run(ctx, o)
 			return c.Show(r, err, func() error { return printRestored(c.Stdout, r, o.Audit) })
@@ -302,6 +270,9 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	}
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
+	if r.OtherRoot {
+		line("root", "the machines do not trust the root in the data directory; install each of them again")
+	}
 	if r.Orders > 0 {
 		line("cancelled", "%d orders, because they may have run since the backup was made", r.Orders)
 	}

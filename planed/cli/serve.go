@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -30,6 +31,7 @@ type serveOptions struct {
 	dsnFile                string
 	replicaName            string
 	metricsListen          string
+	metricsRemote          bool
 	mtlsListen             string
 	mtlsURL                string
 	certificateLife        time.Duration
@@ -62,13 +64,16 @@ func serveCommand(version string) *command.Command {
 		Name:    "serve",
 		Summary: "run the plane",
 		Help: "On SIGTERM and SIGINT, the plane finishes running requests and exits. On SIGHUP, it reads the\n" +
-			"certificates and gate tokens again. If that fails, it keeps the previous ones.\n" +
-			"For systemd, use Type=notify. The watchdog is supported.",
+			"certificates, the gate tokens and the database's password again. If that fails, it keeps the\n" +
+			"previous ones. For systemd, use Type=notify. The watchdog is supported.\n\n" +
+			"Each flag can also be set by a variable, such as PLANED_TLS_CERT for --tls-cert, or by a line\n" +
+			"such as \"tls-cert = FILE\" in the file that PLANED_CONFIG names.",
 		Flags: command.Flags{dataFlag(),
 			command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
 			command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
 			command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
 			command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
+			command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and serve no profiles"),
 			command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
 			command.String(&opts.mtlsURL, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").WasSet(&opts.mtlsURLSet),
 			command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`").WasSet(&opts.certificateLifeSet),
@@ -84,7 +89,7 @@ func serveCommand(version string) *command.Command {
 			command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
 			command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
 			command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
-			command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, or to the system log if the value is syslog"),
+			command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
 			command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
 			command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 			command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
@@ -110,7 +115,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 		return nil, err
 	}
 	o := &server.Options{
-		Dir: dir, Listen: opts.listen, MetricsListen: opts.metricsListen,
+		Dir: dir, Listen: strings.Fields(strings.Join(opts.listen, " ")), MetricsListen: opts.metricsListen, MetricsRemote: opts.metricsRemote,
 		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor},
 		CertFile: opts.tlsCert, KeyFile: opts.tlsKey,
 		GateFile: opts.gateTokenFile, GateSecondary: opts.gateTokenSecondaryFile,
@@ -158,7 +163,10 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if o.KeepConnections < 0 {
 		return nil, fault.Usagef("--keep-connections must not be negative")
 	}
-	if o.MetricsListen != "" {
+	if o.MetricsRemote && o.MetricsListen == "" {
+		return nil, fault.Usagef("--metrics-remote needs --metrics-listen")
+	}
+	if o.MetricsListen != "" && !o.MetricsRemote {
 		if err := loopback(o.MetricsListen); err != nil {
 			return nil, err
 		}
@@ -217,7 +225,7 @@ func loopback(addr string) error {
 		return fault.Usagef("--metrics-listen: %s", err)
 	}
 	if ip := net.ParseIP(host); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-		return fault.Usagef("--metrics-listen: %s is not a loopback address", addr)
+		return fault.Usagef("--metrics-listen: %s is not a loopback address", addr).WithHint("to let other hosts read the metrics, add --metrics-remote")
 	}
 	return nil
 }

@@ -49,6 +49,7 @@ const (
 	FileRoots           = "roots.pem" // additional trusted roots during a root rotation
 	fileInvitation      = "owner.invite"
 	FileNotified        = "notified.json"
+	fileClock           = "clock.json"
 	FilePace            = "pace.json"
 	FileReplicaKey      = "replica.key"
 	FileEdition         = "edition.json" // records which version of the shared files this replica has
@@ -212,12 +213,8 @@ func begin(o *Options) (plan, error) {
 	if _, err := os.Lstat(p.RootKey); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", p.RootKey)
 	}
-	if st, err := os.Stat(o.Dir); err != nil {
+	if err := restrict(o.Dir); err != nil {
 		return p, err
-	} else if st.Mode().Perm()&0o077 != 0 {
-		if err := os.Chmod(o.Dir, 0o700); err != nil {
-			return p, fmt.Errorf("cannot restrict access to %s: %w", o.Dir, err)
-		}
 	}
 	return p, durable.WriteFile(filepath.Join(o.Dir, fileInit), indent(p), 0o600)
 }

@@ -77,7 +77,7 @@ func UsePostgres(dir, dsnFile string) error {
 				WithHint("remove --postgres-dsn-file, or move the store with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
 		}
 	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // test the new file before it replaces a working one
-		s, err := openPostgres(dir, dsnFile, true)
+		s, err := openPostgres(dir, dsnFile, postgres.Options{Offline: true})
 		if err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func UsePostgres(dir, dsnFile string) error {
 	return SetDSNFile(dir, dsnFile)
 }
 
-func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
+func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, error) {
 	p, err := Load(dir)
 	if err != nil {
 		return nil, err
@@ -95,7 +95,9 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := postgres.Open(context.Background(), dsn, postgres.Options{Offline: offline, Dir: dir, Origin: p.Origin()})
+	opts.Dir = dir
+	opts.Origin = p.Origin()
+	s, err := postgres.Open(context.Background(), dsn, opts)
 	if err == nil {
 		return s, nil
 	}
@@ -107,6 +109,19 @@ func openPostgres(dir, dsnFile string, offline bool) (store.Store, error) {
 		return nil, f.WithHint("wait for planed migrate to finish, or run it again if it was interrupted")
 	}
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
+}
+
+// Relogin reads the connection string of the plane in dir again, and gives it to its store.
+func Relogin(ctx context.Context, dir string, st *postgres.Store) error {
+	dsnFile, err := DSNFile(dir)
+	if err != nil {
+		return err
+	}
+	dsn, err := postgres.ReadDSN(dsnFile)
+	if err != nil {
+		return err
+	}
+	return st.Relogin(ctx, dsn)
 }
 
 // Connect returns a handle to the PostgreSQL database named in dsnFile, for use by the plane in dir.

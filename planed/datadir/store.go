@@ -10,8 +10,11 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/ca"
+	"fleet.example/fleet/planed/clockjump"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/postgres"
 )
 
 func openStore(path string, o bolt.Options) (store.Backup, error) {
@@ -30,12 +33,13 @@ func createStore(dir string) (store.Store, error) {
 // store does not update the record of when the plane was last running, and does not load machines into memory
 // (bolt.Options.Unloaded).
 func OpenStore(dir string, offline bool) (store.Store, error) {
+	clock := clockjump.Open(filepath.Join(dir, fileClock), lastChange(dir))
 	if dsnFile, err := DSNFile(dir); err != nil {
 		return nil, err
 	} else if dsnFile != "" {
-		return openPostgres(dir, dsnFile, offline)
+		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, Clock: clock})
 	}
-	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline})
+	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline, Clock: clock})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
 			WithHint("run planed check --data %s to see what can be recovered, then restore the store from a backup", command.Quote(dir))
@@ -52,6 +56,16 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	return s, err
 }
 
+// lastChange estimates when the plane last ran, from the times of its directory and its store.
+func lastChange(dir string) (last time.Time) {
+	for _, path := range []string{dir, filepath.Join(dir, FileStore)} {
+		if st, err := os.Stat(path); err == nil && st.ModTime().After(last) {
+			last = st.ModTime()
+		}
+	}
+	return last
+}
+
 // Salvage writes the newest readable audit entries of a damaged store to w, one per line.
 func Salvage(dir string, w io.Writer) (store.Remains, error) {
 	return bolt.Salvage(filepath.Join(dir, FileStore), w)
@@ -63,5 +77,26 @@ func OpenBackup(path string, now func() time.Time) (store.Backup, error) {
 }
 
 // MarkBackup marks a file written by store.Maintenance.Backup as a backup, so that no plane opens it as a live
-// store.
-func MarkBackup(path string, at time.Time) error { return bolt.MarkBackup(path, at) }
+// store. It also records the root of the plane in dir.
+func MarkBackup(dir, path string, at time.Time) error {
+	root, err := RootOf(dir)
+	if err != nil {
+		return err
+	}
+	return bolt.MarkBackup(path, at, root)
+}
+
+// RootOf describes the root that the plane in dir uses.
+func RootOf(dir string) (store.Root, error) {
+	p, err := Load(dir)
+	if err != nil {
+		return store.Root{}, err
+	}
+	root := store.Root{Pin: p.CAPin, PlaneCreated: p.CreatedAt.Time}
+	for _, file := range []string{FileRootCert, nextRoot} { // a backup must work even if these files are damaged
+		if c, err := readCert(dir, file); err == nil && ca.Pin(c) == p.CAPin {
+			root.ValidFrom = c.NotBefore
+		}
+	}
+	return root, nil
+}

@@ -77,7 +77,7 @@ func Make(path string, version int64) error {
 }
 
 func read(path string) (*token, error) {
-	b, err := durable.ReadPrivate(path, maxFile)
+	b, err := durable.ReadSecret(path, maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}

@@ -40,7 +40,7 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 		return open(ctx, name, false)
 	}
 	path := strings.TrimPrefix(name, schemeFile)
-	b, err := durable.ReadPrivate(path, maxFile)
+	b, err := durable.ReadSecret(path, maxFile)
 	if err != nil {
 		return nil, err
 	}

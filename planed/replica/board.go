@@ -46,7 +46,7 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 		return fault.New(fault.Refused, "replica_key", "cannot join the replicas of this database: %w", err).
 			WithHint("check that --postgres-dsn-file names the database of this plane; then copy %s from another replica to %s, with mode 0600", datadir.FileReplicaKey, path)
 	}
-	text, err := durable.ReadPrivate(path, 1<<10)
+	text, err := durable.ReadSecret(path, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) && len(founded) == 0 {
 		text = []byte(fresh + "\n")
 		err = durable.CreateFile(path, text, 0o600)

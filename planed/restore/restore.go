@@ -69,6 +69,10 @@ type Report struct {
 	Enrollments int       `json:"void_enrolments"`
 	Orders      int       `json:"void_orders"`
 	Former      string    `json:"former"` // path of the previous store; empty if there was none
+	// CAPin is the pin of the root that the plane used at the time of the backup, if the backup says so.
+	CAPin string `json:"ca_pin,omitempty"`
+	// OtherRoot is true if the machines of the backup do not trust the root in the data directory.
+	OtherRoot bool `json:"other_root,omitempty"`
 	// Database says what happened to the PostgreSQL database, if the plane had one.
 	Database string `json:"database,omitempty"`
 }
@@ -110,7 +114,9 @@ type Options struct {
 	Accept bool   // restore without replaying an audit log; exactly one of Audit and Accept must be set
 	// DatabaseLost lets the restore continue if it cannot retire the plane's PostgreSQL database.
 	DatabaseLost bool
-	Now          func() time.Time
+	// OtherRoot lets the restore continue although the machines do not trust the root in Dir.
+	OtherRoot bool
+	Now       func() time.Time
 }
 
 // actor is the actor name for the audit entries that a restore writes.
@@ -209,6 +215,9 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 		return fault.New(fault.Refused, "backup_unusable", "%s is not consistent: %s", o.Backup, problems[0])
 	}
 	if r.Head, err = st.AuditHead(ctx); err != nil {
+		return err
+	}
+	if err := o.checkRoot(ctx, st, r); err != nil {
 		return err
 	}
 	at, err := st.BackupAt()

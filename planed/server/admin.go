@@ -53,6 +53,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		g.Refused, g.RefusedSince = n, wire.TimeOf(since)
 		out.Gate = g
 	}
+	out.Expiring = s.expiring(ctx)
 	if s.notifier != nil {
 		out.Notify = s.notifier.Failure()
 	}

@@ -21,6 +21,7 @@ type Options struct {
 	MTLSURL         string
 	CertificateLife time.Duration
 	MetricsListen   string
+	MetricsRemote   bool // other hosts can reach MetricsListen
 	Policy          machine.Policy
 	CheckRate       int // target checks per second; 0 keeps the interval fixed
 	CertFile        string

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store/postgres"
 )
 
 // asReplica holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
@@ -73,6 +74,19 @@ func (s *Server) offerFiles() {
 		s.opts.Log.Error("cannot share the files with the other replicas yet", "error", err.Error())
 	}
 	s.readSharedFiles()
+}
+
+// relogin reads the password of the database again. It does nothing unless the store is PostgreSQL.
+func (s *Server) relogin() {
+	shared, ok := s.store.(*postgres.Store)
+	if !ok {
+		return
+	}
+	if err := datadir.Relogin(context.Background(), s.opts.Dir, shared); err != nil {
+		s.opts.Log.Error("cannot reload the connection string, keeping the previous one", "error", err.Error())
+		return
+	}
+	s.opts.Log.Info("connection string reloaded")
 }
 
 // share wraps a material so that it stays in sync with the other replicas.

@@ -30,6 +30,7 @@ import (
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/pace"
@@ -56,6 +57,7 @@ type Server struct {
 	// authority is always set, even if the server certificate comes from --tls-cert.
 	authority  *authority
 	pagesCert  *fileCert // nil without --pages-tls-cert
+	expiry     *expiry.Watch
 	sink       *audit.Sink
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
@@ -148,6 +150,7 @@ func Start(o *Options) (_ *Server, err error) {
 			return nil, err
 		}
 	}
+	s.expiry = &expiry.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
 	s.openPacer()
 	shared, _ := s.store.(*postgres.Store)
 	if shared != nil {
@@ -172,7 +175,7 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty})
+			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry})
 		if err != nil {
 			return nil, err
 		}
@@ -182,9 +185,10 @@ func Start(o *Options) (_ *Server, err error) {
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.pageOrigins, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
-			Key: formKey, Ready: ready,
+			Key: formKey, Ready: ready, Expiry: s.expiry,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		PagesURL:    o.PagesURL,
+		Expiry:      s.expiry,
 		Refused:     s.pacer.Refused,
 		NextCheckIn: nextCheckIn,
 		Keep:        func() bool { return s.conns.Load() <= o.KeepConnections },
@@ -269,6 +273,9 @@ func (s *Server) listen(mtls net.Listener) error {
 	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.
 	if o.MetricsListen != "" {
 		s.metrics = &http.Server{Handler: s.api.MetricsHandler(), ErrorLog: errorLog, MaxHeaderBytes: maxHeaders, ConnState: s.guard.changed, Protocols: http1()}
+		if o.MetricsRemote {
+			s.metrics.Handler = s.api.MetricsWithoutProfiles()
+		}
 		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
 		if err != nil {
 			return err
@@ -333,6 +340,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 	s.wg.Go(func() { s.guard.run(work) })
 	s.wg.Go(func() { s.pacer.Run(work) })
+	s.wg.Go(func() { s.logExpiring(work) })
 	for _, e := range s.engines {
 		s.wg.Go(func() { e.Run(store.Urgent(work)) })
 	}
@@ -443,6 +451,7 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 // reload reads the files again on SIGHUP. If a file cannot be read, its previous
 // content stays in use.
 func (s *Server) reload() {
+	s.relogin()
 	if err := s.authority.load(); err != nil {
 		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {

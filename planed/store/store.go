@@ -390,10 +390,19 @@ type Backup interface {
 	// BackupAt returns when the backup was made, or zero if the file does not contain the
 	// time.
 	BackupAt() (time.Time, error)
+	// BackupRoot returns the root that the plane used at that time, or the zero value if the file does not say.
+	BackupRoot() (Root, error)
 	// Unmark turns the backup into a store that a plane can use. It voids every session, invitation, enrollment
 	// and order, because each may have been used or ended since the backup. It records the restore in the audit
 	// log.
 	Unmark(ctx context.Context, actor string, now time.Time) (Voided, error)
+}
+
+// Root identifies a root certificate and the plane that uses it.
+type Root struct {
+	Pin          string    `json:"pin"`
+	ValidFrom    time.Time `json:"valid_from"`    // orders the roots of one plane; zero if it is unknown
+	PlaneCreated time.Time `json:"plane_created"` // identifies the plane across rotations
 }
 
 // Voided reports how many items of each kind Unmark voided.

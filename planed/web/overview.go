@@ -26,6 +26,7 @@ type overviewPage struct {
 	Stragglers map[string][]wire.Machine // by the kind of material
 	Failed     []shownOrder
 	Stuck      []wire.MachinePlace
+	Expiring   []wire.Expiry
 	By         string   // the label key to group by
 	Keys       []string // the labels in use
 	Groups     []card
@@ -71,6 +72,9 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 		return nil, err
 	}
 	if out.Stuck, err = p.stuckMachines(ctx, v); err != nil {
+		return nil, err
+	}
+	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
 		return nil, err
 	}
 	out.Groups, err = p.groups(ctx, census, out.By)

@@ -47,6 +47,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/rotation"
@@ -95,6 +96,8 @@ type Config struct {
 	Key *[32]byte
 	// Ready reports whether this replica is up to date. It can be nil.
 	Ready func() bool
+	// Expiry finds the certificates and tokens that expire soon. It can be nil.
+	Expiry *expiry.Watch
 }
 
 // Life is how long a browser session lasts.

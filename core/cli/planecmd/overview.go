@@ -178,6 +178,21 @@ func stuckCommand(doc wire.Overview) string {
 	return "fleet order ls --state waiting"
 }
 
+// expiryRow returns the table row for what expires soon. It names a certificate before a token, because every machine
+// depends on it.
+func expiryRow(soon []wire.Expiry) []string {
+	i := slices.IndexFunc(soon, func(e wire.Expiry) bool { return e.Kind != wire.ExpiryToken })
+	first := soon[max(i, 0)]
+	problem := "  " + view.Fit(view.Clean(first.Summary()), 52)
+	if len(soon) > 1 {
+		problem += fmt.Sprintf(" (+%d)", len(soon)-1)
+	}
+	if first.Kind == wire.ExpiryToken {
+		return []string{problem, "fleet token ls"}
+	}
+	return []string{problem, "planed status --data DIR"}
+}
+
 // maxConcerns keeps the overview within ten lines.
 const maxConcerns = 8
 
@@ -200,6 +215,9 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 		add(n > 0, view.Fit(fmt.Sprintf("%d %s: %s", n, state, strings.Join(names, ", ")), 46), next)
 	}
 	add(doc.CannotWrite, "the plane cannot write to its disk", "planed status --data DIR")
+	if len(doc.Expiring) > 0 {
+		rows = append(rows, expiryRow(doc.Expiring))
+	}
 	machines(doc.Machines.Silent, "silent", doc.Silent, "fleet ls --lifecycle unknown")
 	machines(doc.Machines.Blocked, "blocked", doc.Blocked, "fleet ls --readiness blocked")
 	if len(doc.Clones) > 0 {
@@ -218,8 +236,8 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 	if g := doc.GateRefused; g != nil {
 		add(true, view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
 	}
-	if len(rows) > maxConcerns { // only if every row applies
-		rows = slices.Delete(rows, leastUrgent, leastUrgent+1)
+	if excess := len(rows) - maxConcerns; excess > 0 { // only if nearly every row applies
+		rows = slices.Delete(rows, leastUrgent, leastUrgent+excess)
 	}
 	rows = append(ofTeam, rows...)
 	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")

@@ -227,8 +227,14 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	_, err := s.newClient.MaterialRotation(ctx, s.material)
-	return err
+	r, err := s.newClient.MaterialRotation(ctx, s.material)
+	if err != nil || r.RequestHost == "" {
+		return err
+	}
+	if arrived, _ := wire.PlaneURL("https://" + r.RequestHost); arrived != url {
+		return fmt.Errorf("a proxy changes the Host header to %q; nginx needs proxy_set_header Host $http_host", r.RequestHost)
+	}
+	return nil
 }
 
 // hasValue reports whether two URLs are equal or, for root certificates, whether the PEM bundle `a` contains the

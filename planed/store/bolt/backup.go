@@ -3,6 +3,7 @@ package bolt
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -18,6 +19,9 @@ import (
 // metaBackup is the key that holds the time of a backup. Only backup files have this key.
 var metaBackup = []byte("backup")
 
+// metaRoot is the key that holds a store.Root as JSON. Backups of older versions lack it.
+var metaRoot = []byte("backup_root")
+
 // BackupError is returned on an attempt to open a backup file as a live store. Using a backup directly would
 // revive every machine and token that was deleted after it was taken.
 type BackupError struct {
@@ -30,12 +34,19 @@ func (e *BackupError) Error() string {
 }
 
 // MarkBackup marks a file written by Store.Backup, so that a plane refuses to use it without a restore.
-func MarkBackup(path string, at time.Time) error {
+func MarkBackup(path string, at time.Time, root store.Root) error {
+	encoded, err := json.Marshal(root)
+	if err != nil {
+		return err
+	}
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return err
 	}
 	err = db.Update(func(t *bbolt.Tx) error {
+		if err := t.Bucket(bucketMeta).Put(metaRoot, encoded); err != nil {
+			return err
+		}
 		return t.Bucket(bucketMeta).Put(metaBackup, binary.BigEndian.AppendUint64(nil, uint64(at.UnixMicro())))
 	})
 	return errors.Join(err, db.Close())
@@ -58,6 +69,18 @@ func (s *Store) BackupAt() (at time.Time, err error) {
 	return at, err
 }
 
+// BackupRoot implements store.Backup.
+func (s *Store) BackupRoot() (root store.Root, err error) {
+	err = s.db.View(func(t *bbolt.Tx) error {
+		encoded := t.Bucket(bucketMeta).Get(metaRoot)
+		if encoded == nil {
+			return nil
+		}
+		return json.Unmarshal(encoded, &root)
+	})
+	return root, err
+}
+
 // Unmark implements store.Backup.
 func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.Voided, error) {
 	head, err := s.AuditHead(ctx)
@@ -78,6 +101,7 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 			*part.n += t.clear(part.bucket)
 		}
 		t.del(bucketMeta, metaBackup)
+		t.del(bucketMeta, metaRoot)
 		t.fence("")
 		detail := map[string]string{"entries": strconv.FormatUint(head.Seq, 10)}
 		if !made.IsZero() {

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"
 )
@@ -150,7 +151,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 	p := newPacedStore(t, wire.Pacing{Parallel: 1})
 	p.Close()
-	if err := MarkBackup(p.path, storetest.Base); err != nil {
+	if err := MarkBackup(p.path, storetest.Base, store.Root{}); err != nil {
 		t.Fatal(err)
 	}
 	p.reopen(Options{Offline: true, Backup: true})

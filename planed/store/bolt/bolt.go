@@ -19,6 +19,7 @@ import (
 
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/clockjump"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/index"
@@ -65,7 +66,9 @@ type Options struct {
 	// TombstonesFor is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
 	TombstonesFor time.Duration
-	Now           func() time.Time // nil means time.Now; several goroutines call it
+	// Clock says when records may be deleted for their age. nil means always.
+	Clock *clockjump.Guard
+	Now   func() time.Time // nil means time.Now; several goroutines call it
 	// Backup lets Open accept a backup file. A restore sets this option.
 	Backup bool
 	// Fenced lets Open accept a file that it would otherwise refuse with ErrFenced. planed migrate sets this
@@ -86,6 +89,7 @@ type Store struct {
 		sync.Mutex
 		now  machine.Epoch
 		seen time.Time // when the epoch was last updated
+		ran  time.Time // the same moment on the real clock; zero unless noticePauses runs
 	}
 	shards  [shards]shard
 	listed  index.Index
@@ -333,12 +337,21 @@ func (s *Store) Epoch() machine.Epoch {
 	defer s.epochs.Unlock()
 	now := s.opts.Now()
 	s.epochs.now = s.epochs.now.After(s.epochs.seen, now)
+	if !s.epochs.ran.IsZero() {
+		if time.Since(s.epochs.ran) > pausedAfter {
+			s.epochs.now = machine.Epoch{Opened: now.Round(0), Alive: s.epochs.seen.Round(0)}
+		}
+		s.epochs.ran = time.Now()
+	}
 	s.epochs.seen = now
 	return s.epochs.now
 }
 
 func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	defer close(s.flushed)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() { s.noticePauses(ctx) })
 	tick := time.NewTicker(s.opts.FlushEvery)
 	defer tick.Stop()
 	prune := time.NewTicker(time.Hour)
@@ -349,11 +362,32 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			s.Epoch()    // called for its side effect: it begins a new epoch if the clock has jumped
 			s.Flush(ctx) // ignore the error: Stats shows it, and the next tick writes the same pages again
 		case <-prune.C:
 			now := s.opts.Now()
 			s.prune(ctx, now)
+		}
+	}
+}
+
+// pausedAfter is how long the process must have stood still to count as paused. A stopped process, a frozen container
+// and a paused virtual machine hear no checks, although both clocks can keep running.
+const pausedAfter = 10 * time.Second
+
+// noticePauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
+// clock. It does nothing else, because a slow disk must not look like a pause.
+func (s *Store) noticePauses(ctx context.Context) {
+	s.epochs.Lock()
+	s.epochs.ran = time.Now()
+	s.epochs.Unlock()
+	tick := time.NewTicker(pausedAfter / 4)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			s.Epoch()
 		}
 	}
 }

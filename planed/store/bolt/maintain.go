@@ -154,6 +154,9 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 // prune removes expired sessions, invitations, tokens and logs, and tombstones whose credential
 // has not been presented for a long time.
 func (s *Store) prune(ctx context.Context, now time.Time) {
+	if !s.opts.Clock.Trusts(now) {
+		return
+	}
 	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
 		gone, err := s.forgotten(t, now)
 		if err != nil {

@@ -27,7 +27,7 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 	}
 	submitOrder(t, s, b.Machine, "second", storetest.Base)
 	s.Close()
-	if err := MarkBackup(path, storetest.Base); err != nil {
+	if err := MarkBackup(path, storetest.Base, store.Root{}); err != nil {
 		t.Fatal(err)
 	}
 	s = open(t, path, Options{Offline: true, Backup: true, Now: clock})

@@ -46,7 +46,12 @@ func (f *failure) Unwrap() []error { return []error{store.ErrStorage, f.cause} }
 var remedies = map[string]string{
 	"42501": "; the plane's PostgreSQL role must own the database or the schema",
 	"3F000": "; create the schema that search_path names",
+	"42P05": behindPooler,
+	"26000": behindPooler,
 }
+
+// behindPooler is the remedy for a prepared statement that exists twice, or not at all.
+const behindPooler = "; behind PgBouncer, add default_query_exec_mode=cache_describe to the connection string"
 
 // failed turns a pgx error into a *failure.
 func failed(err error) error {
@@ -57,6 +62,9 @@ func failed(err error) error {
 		return f
 	}
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
+			return &failure{code: e.Code, final: true, cause: fmt.Errorf("PgBouncer says: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message))}
+		}
 		class := e.Code[:min(2, len(e.Code))]
 		return &failure{cause: fmt.Errorf("the database says: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
 			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down

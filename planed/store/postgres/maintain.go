@@ -49,6 +49,9 @@ func (s *Store) Stats() store.Stats {
 
 // expire deletes expired records. It ignores errors, because every replica calls it again an hour later.
 func (s *Store) expire(ctx context.Context, now time.Time) {
+	if !s.opts.Clock.Trusts(now) {
+		return
+	}
 	s.Expire(ctx, now)
 	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))
 	s.exec(ctx, `DELETE FROM report WHERE at < $1`, micros(now.Add(-24*time.Hour)))

@@ -27,11 +27,14 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/clockjump"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
@@ -47,6 +50,8 @@ type Options struct {
 	Origin string
 	Dir    string           // for temporary files; "" means the system's temporary directory
 	Now    func() time.Time // nil means time.Now; several goroutines call it
+	// Clock says when records may be deleted for their age. nil means always.
+	Clock *clockjump.Guard
 
 	patient    bool          // allow a minute for a connection, for each statement, and between two statements
 	gatherFor  time.Duration // how long to collect checks or approval requests into one batch; 0 means 20 ms
@@ -69,6 +74,8 @@ type Store struct {
 	checks *pgxpool.Pool // for checks and heartbeats, so that slow queries cannot make machines look absent
 	writer *pgxpool.Pool // for changes under the ledger lock
 	moving bool          // the store belongs to a Database, so it works in any State
+
+	login atomic.Pointer[pgconn.Config] // set by Relogin
 
 	forMachines, forScans chan struct{} // see poolFor
 
@@ -108,6 +115,7 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.allow(connectFor))
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.validate
+	c.BeforeConnect = s.useLatestLogin
 	sized := func(n int32) *pgxpool.Pool {
 		own := c.Copy()
 		own.MaxConns, own.MinConns, own.MinIdleConns = n, 0, 0

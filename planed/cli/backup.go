@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
+)
+
+func backupCommand() *command.Command {
+	return &command.Command{
+		Name: "backup", Args: "FILE", Summary: "write a consistent copy of the store to FILE", Min: 1, Max: 1,
+		Help: `FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in
+the format of sha256sum. If FILE is a directory, the backup is a new file in it, with the time
+in its name. If FILE is -, the backup goes to standard output; this needs room for one copy
+of the store in the data directory.
+
+The backup does not contain the certificates and keys in the data directory. A plane cannot
+use the backup directly: planed restore turns it into a store.`,
+		Flags: command.Flags{dataFlag()},
+		Run:   func(ctx context.Context, c *command.Call) error { return runBackup(ctx, c, c.Arg(0)) },
+	}
+}
+
+func runBackup(ctx context.Context, c *command.Call, file string) error {
+	if file == "-" && command.IsTerminal(c.Stdout) {
+		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or name a file")
+	}
+	return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
+		if file == "-" {
+			return streamBackup(ctx, c.Stdout.Raw(), dir, m)
+		}
+		if st, err := os.Stat(file); err == nil && st.IsDir() {
+			file = filepath.Join(file, "plane-"+time.Now().UTC().Format("20060102T150405.000Z")+".db")
+		}
+		return backup(ctx, file, dir, m)
+	})
+}
+
+// backup writes a backup and its checksum to new files.
+func backup(ctx context.Context, file, dir string, m admin.Maintenance) error {
+	return createFile(file, "write the backup", func(f *os.File) error {
+		if err := fillBackup(ctx, f, dir, m); err != nil {
+			return err
+		}
+		sum := sha256.New()
+		if _, err := io.Copy(sum, f); err != nil {
+			return err
+		}
+		// Write the checksum before createFile gives the backup its final name. Every complete
+		// backup therefore has a checksum.
+		line := fmt.Sprintf("%x  %s\n", sum.Sum(nil), filepath.Base(file))
+		return durable.WriteFile(file+restore.SumSuffix, []byte(line), 0o600)
+	})
+}
+
+// streamBackup writes a backup to w. It needs a temporary file, because only a file can be marked as a backup.
+func streamBackup(ctx context.Context, w io.Writer, dir string, m admin.Maintenance) error {
+	f, err := os.CreateTemp(dir, ".backup-*") // CreateTemp uses mode 0600
+	if err != nil {
+		return fmt.Errorf("cannot write the backup: %w", err)
+	}
+	defer f.Close()
+	err = fillBackup(ctx, f, dir, m)
+	os.Remove(f.Name()) // before the copy, because a closed pipe ends the process
+	if err == nil {
+		_, err = io.Copy(w, f)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write the backup: %w", err)
+	}
+	return nil
+}
+
+// fillBackup writes a backup to an empty file, and rewinds the file.
+func fillBackup(ctx context.Context, f *os.File, dir string, m admin.Maintenance) error {
+	if err := m.Backup(ctx, f); err != nil {
+		return err
+	}
+	if err := datadir.MarkBackup(dir, f.Name(), time.Now()); err != nil {
+		return err
+	}
+	_, err := f.Seek(0, io.SeekStart)
+	return err
+}

@@ -1,0 +1,63 @@
+package restore
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/store"
+)
+
+// SavedFiles is the hint for a data directory that lacks the plane's own files.
+func SavedFiles(dir string) string {
+	return "a backup has no keys; copy the saved files of the plane's data directory into " + command.Quote(dir) +
+		" (at least plane.json, root.pem, intermediate.pem and intermediate.key), and run this command again"
+}
+
+// checkRoot refuses a backup whose machines do not trust the root in the data directory. That is the root of another
+// plane, or one that the plane had replaced before the backup. A newer root of the same plane is accepted, because the
+// machines have moved to it since.
+func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) error {
+	here, err := datadir.RootOf(o.Dir)
+	if err != nil {
+		return fault.Of(err).WithHint("%s", SavedFiles(o.Dir))
+	}
+	then, err := st.BackupRoot()
+	if err != nil {
+		return err
+	}
+	r.CAPin = then.Pin
+	if then.Pin == "" {
+		then.PlaneCreated, err = created(ctx, st)
+		if err != nil {
+			return err
+		}
+	}
+	var refusal *fault.Error
+	switch {
+	case then.Pin == here.Pin:
+	case !then.PlaneCreated.IsZero() && then.PlaneCreated.Sub(here.PlaneCreated).Abs() > time.Millisecond:
+		refusal = fault.New(fault.Refused, "other_root", "%s is the backup of another plane than the one in %s, so its machines do not trust the root there", o.Backup, o.Dir)
+	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
+		refusal = fault.New(fault.Refused, "other_root", "the root in %s was replaced before the backup was made; the machines trust the root %s", o.Dir, then.Pin)
+	}
+	if refusal == nil {
+		return nil
+	}
+	if o.OtherRoot {
+		r.OtherRoot = true
+		return nil
+	}
+	return refusal.WithHint("%s\nif these files are lost, add --accept-other-root, and install every machine again", SavedFiles(o.Dir))
+}
+
+// created returns when planed init ran, according to the audit log. It returns the zero time if that entry is pruned.
+func created(ctx context.Context, st store.Auditor) (time.Time, error) {
+	log, err := st.Audit(ctx, store.AuditFilter{Limit: 1})
+	if err != nil || len(log.Entries) == 0 || log.Entries[0].Actor != "local:init" {
+		return time.Time{}, err
+	}
+	return log.Entries[0].At.Time, nil
+}

@@ -1,0 +1,69 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// Relogin makes new connections use the user, the password and the TLS files of dsn. Open connections stay as they
+// are. If dsn does not work, or names another database, the previous values stay in use.
+func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
+	c, err := parseDSN(dsn)
+	if err != nil {
+		return err
+	}
+	next := &c.ConnConfig.Config
+	trial := s.pool.Config().ConnConfig
+	if !sameDatabase(&trial.Config, next) {
+		return errors.New("the connection string names another server or database, which needs a restart")
+	}
+	copyLogin(&trial.Config, next)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
+	defer cancel()
+	conn, err := pgconn.ConnectConfig(ctx, &trial.Config)
+	if err != nil {
+		return failed(err)
+	}
+	conn.Close(ctx)
+	s.login.Store(next)
+	return nil
+}
+
+// useLatestLogin is the pools' BeforeConnect.
+func (s *Store) useLatestLogin(_ context.Context, c *pgx.ConnConfig) error {
+	if latest := s.login.Load(); latest != nil {
+		copyLogin(&c.Config, latest.Copy())
+	}
+	return nil
+}
+
+func copyLogin(to, from *pgconn.Config) {
+	to.User = from.User
+	to.Password = from.Password
+	to.TLSConfig = from.TLSConfig
+	to.Fallbacks = from.Fallbacks
+}
+
+func sameDatabase(a, b *pgconn.Config) bool {
+	return a.Database == b.Database && a.RuntimeParams["search_path"] == b.RuntimeParams["search_path"] && slices.Equal(servers(a), servers(b))
+}
+
+type server struct {
+	host string
+	port uint16
+}
+
+// servers lists the servers of a connection string. pgx repeats a server for each way to connect to it.
+func servers(c *pgconn.Config) []server {
+	all := []server{{c.Host, c.Port}}
+	for _, f := range c.Fallbacks {
+		all = append(all, server{f.Host, f.Port})
+	}
+	return slices.Compact(all)
+}
