@@ -93,6 +93,8 @@ type Agent struct {
 	// Listen is the address of the loopback port. If it is empty, the address is read from the file
 	// `listen` in the data directory. Without that file, there is no loopback port.
 	Listen string
+	// Repaired names the files that the caller has had to repair before Run.
+	Repaired []string
 
 	record   wire.ServiceRecord
 	host     string
@@ -124,6 +126,9 @@ type Agent struct {
 	ordersErr   atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]       // address on which the loopback port is served
 	handingOver atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+
+	repairs       repairs
+	journalLostAt atomic.Pointer[time.Time] // nil unless the journal of orders was lost
 
 	logRequests, probeRequests *answerer
 
@@ -340,6 +345,8 @@ func (a *Agent) setUp(ctx context.Context) error {
 		}
 		a.programs = filepath.Dir(exe)
 	}
+	repair, repairErr := Repair(a.Dirs.Data)
+	a.noteRepairs(append(a.Repaired, repair.Repaired...), repairErr)
 	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {
 		a.record = *rec
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -397,7 +404,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 
 // findings returns the blockers that agentd itself detects (R30).
 func (a *Agent) findings() []wire.Blocker {
-	var out []wire.Blocker
+	out := a.fileBlockers()
 	add := func(code, severity, detail, remedy string) {
 		out = append(out, wire.Blocker{Code: code, Severity: severity, Detail: detail, Remedy: remedy})
 	}
@@ -435,6 +442,9 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.returnBlocker(); b != nil {
 		out = append(out, *b)
 	}
+	if b := a.journalBlocker(); b != nil {
+		out = append(out, *b)
+	}
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}
@@ -442,7 +452,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
 	if err := a.readSigners(); err != nil {
-		add(wire.OrderSignersUnreadable, wire.SeverityWarn, err.Error(), "run fleet install HOST --signers FILE")
+		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), replaceSigners)
 	}
 	if err := a.proxy.Load().err; err != nil {
 		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set MACHINE --proxy URL")

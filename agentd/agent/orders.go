@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"reflect"
 	"time"
@@ -30,19 +31,25 @@ func (a *Agent) runOrders(ctx context.Context) {
 		Now: time.Now, Log: a.Log,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
-			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.List(a.Dirs.Data) })}}
+			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
 	a.orders.Store(r)
+	if a.journalLostAt.Load() != nil {
+		a.probes.Recheck()
+	}
 	r.Run(ctx)
 }
 
 // openJournal opens the order journal, retrying until it succeeds. It returns nil if the context ends first.
 func (a *Agent) openJournal(ctx context.Context) *order.Journal {
 	for {
-		j, created, err := order.Open(order.Disk(filepath.Join(a.Dirs.Data, place.OrdersFile)))
+		file := filepath.Join(a.Dirs.Data, place.OrdersFile)
+		_, absent := os.Lstat(file)
+		j, created, err := order.Open(order.Disk(file))
 		if err == nil {
 			if created {
 				a.Log.Info("created a new journal of orders; this machine refuses all orders that were submitted before the journal was created")
 			}
+			a.noteJournal(j.Recipient(), created && absent == nil)
 			a.setOrdersError(nil)
 			return j
 		}

@@ -335,6 +335,7 @@ func (a *Agent) Reload() {
 		a.send(action{kind: actionLeave})
 		return
 	}
+	a.keepFiles()
 	a.loadProxy()
 	a.store.Reload()
 	a.certs.Reload()

@@ -195,3 +195,9 @@ func (h *Held) Request() (string, error) {
 }
 
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
+
+// IsKey reports whether a file with this content holds a key.
+func IsKey(content []byte) bool {
+	_, err := decode(content)
+	return err == nil
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/wire"
@@ -77,7 +78,7 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
 	var client Plane
-	switch h := l.known(); {
+	switch h := l.likely(); {
 	case h != nil:
 		client, err = l.MutualTLS.Dial(*before, nil, listener(h.URL, before), func() *tls.Certificate { return h.TLS })
 	case !l.Store.TrustsPrevious():
@@ -94,6 +95,15 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 		return false, nil
 	}
 	return l.Store.SeekPlane(ctx, f, l.tryPlane)
+}
+
+// likely returns the certificate that the plane has last accepted, or else the one that the machine would present. It
+// returns nil if the machine uses its bearer token.
+func (l *Loop) likely() *certificate.Held {
+	if h := l.known(); h != nil || l.MutualTLS == nil {
+		return h
+	}
+	return l.MutualTLS.Certs.Present()
 }
 
 // tryPlane checks that the plane at p.URL recognizes this machine. With mutual TLS, it requests a certificate;
@@ -114,6 +124,10 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 		return errors.New("this machine has no credential to present")
 	}
 	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
+	// After a refused check, a machine with a certificate does not know which of its credentials the plane accepts.
+	if h := l.likely(); h != nil && errors.As(err, new(*plane.Refusal)) {
+		return l.certifyAt(ctx, client, h, p.URL)
+	}
 	switch {
 	case err != nil:
 		return err

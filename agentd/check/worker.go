@@ -81,11 +81,13 @@ func (l *Loop) worker(ctx context.Context) {
 			}
 		}
 		if client != nil {
+			l.tend()
 			l.advanceGate(ctx, client)
 			l.advancePlane(ctx, client)
 			wctx, cancel := context.WithTimeout(ctx, workBudget)
 			moved, err := l.advance(wctx, client, requests)
 			cancel()
+			l.tend()
 			// A machine without a valid certificate makes no checks, so only its certificate request can reveal
 			// a wrong clock.
 			if errors.As(err, new(*plane.ClockError)) {
@@ -107,5 +109,11 @@ func (l *Loop) worker(ctx context.Context) {
 			l.Changed()
 		}
 		state, problem = now, off
+	}
+}
+
+func (l *Loop) tend() {
+	if l.Tend != nil {
+		l.Tend()
 	}
 }

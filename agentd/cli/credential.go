@@ -21,7 +21,7 @@ func credentialCommand() *command.Command {
 			"changes nothing. Without --replace, a credential that works is never replaced.",
 		Flags: append(command.JSONFlags(false), command.Bool(&opts.replace, "replace", "replace a credential even if it works")),
 		Run:   inDirs(opts.run),
-	}}}
+	}, repointCommand()}}
 }
 
 func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {

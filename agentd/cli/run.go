@@ -48,11 +48,18 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	}
 	umask := syscall.Umask(0o077)
 	d, acct, err := dirs(ctx, c)
-	if err != nil {
+	if d.Data == "" {
 		return err
 	}
 	if err := installation.CheckPrivate(d.Data); err != nil {
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
+	}
+	repair, _ := agent.Repair(d.Data) // the agent tries again, and logs an error
+	if len(repair.Repaired) > 0 {
+		d, _, err = dirs(ctx, c) // the service record names the runtime directory
+	}
+	if d.Data == "" {
+		return err
 	}
 	rec, _ := installation.ReadService(d.Data)
 	if left, err := leaveToOtherHost(ctx, c, d.Data, rec); left || err != nil {
@@ -79,7 +86,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	defer flush()
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
-		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen}
+		Children: inherited(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen, Repaired: repair.Repaired}
 	json.Unmarshal([]byte(c.Getenv(groupsEnv)), &a.Groups) // fails harmlessly on the first start, when the variable is unset
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)

@@ -143,6 +143,12 @@ func decode(b []byte) (*Credential, error) {
 	return c, nil
 }
 
+// IsCredential reports whether a file with this content holds a credential.
+func IsCredential(content []byte) bool {
+	_, err := decode(content)
+	return err == nil
+}
+
 // Replace atomically replaces a file. It writes and syncs a temporary file, renames it, syncs the directory and
 // reads the result back.
 func Replace(d FS, name string, data []byte) error {

@@ -193,7 +193,7 @@ func holds(held [slots]*Credential, c *Credential) bool {
 // machine record.
 func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error {
 	if held[current] != nil {
-		if err := s.fs.Rename(CurrentFile, replacedFile); err != nil {
+		if err := s.fs.Rename(CurrentFile, ReplacedFile); err != nil {
 			return err
 		}
 	}
@@ -204,7 +204,7 @@ func (s *Store) moveAside(held [slots]*Credential, damaged [slots]string) error 
 			err = s.setAside(i, damaged)
 		case held[i] == nil:
 		case held[current] == nil && i == next: // there is no current credential, so save credential.next instead
-			err = s.fs.Rename(names[i], replacedFile)
+			err = s.fs.Rename(names[i], ReplacedFile)
 		default:
 			err = s.fs.Remove(names[i])
 		}
@@ -230,7 +230,7 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 	if err := Replace(s.fs, PlaneFile, b); err != nil {
 		return err
 	}
-	if err := s.fs.Remove(previousPlaneFile); err != nil {
+	if err := s.fs.Remove(PreviousPlaneFile); err != nil {
 		return err
 	}
 	if doc.Gate == nil {

@@ -32,6 +32,7 @@ import (
 //     longer accepted.
 //   - It names the URL that this machine uses now, which proves that it is meant for this plane. As an
 //     exception, a machine installed after the change accepts a statement whose URL or roots it already uses.
+//     A machine also accepts new roots that were signed for its previous URL while it still used that URL.
 //   - Its version is higher than the one that plane.json records for this kind of statement, so that an old
 //     statement cannot be replayed.
 //
@@ -64,7 +65,7 @@ import (
 const (
 	SignersFile       = place.SignersFile
 	nextPlaneFile     = "plane.next"
-	previousPlaneFile = "plane.previous"
+	PreviousPlaneFile = "plane.previous"
 )
 
 // askPreviousFor limits how long a machine still presents its bearer token to the previous plane after the plane's
@@ -93,6 +94,9 @@ func (p *Plane) Version(kind string) int64 {
 func (p *Plane) has(st *wire.Statement) bool {
 	if st.Kind == wire.MaterialURL {
 		return st.URL == canonicalURL(p.URL)
+	}
+	if st.RootsPEM == wire.SystemRoots {
+		return false // any plane can have a public certificate, so this value identifies none
 	}
 	return strings.Contains(p.RootsPEM, st.RootsPEM)
 }
@@ -151,7 +155,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 		return p, err
 	case st.Kind != m.Kind || st.Version != m.Version:
 		return p, errors.New("its kind or version is not the one that was requested")
-	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.has(st):
+	case !slices.Contains(st.Planes, canonicalURL(p.URL)) && !p.has(st) && !s.missedAtPreviousURL(p, st):
 		return p, errOther
 	case st.Version <= p.Version(st.Kind):
 		return p, errOlder
@@ -381,7 +385,7 @@ func (s *Store) keep(held Plane, m *wire.Material) error {
 		if err != nil {
 			return err
 		}
-		if err := Replace(s.fs, previousPlaneFile, b); err != nil {
+		if err := Replace(s.fs, PreviousPlaneFile, b); err != nil {
 			return err
 		}
 	}
@@ -437,7 +441,7 @@ func (s *Store) TrustsPrevious() bool {
 		return false
 	}
 	age := time.Since(s.replacedAt)
-	samePrivateRoots := s.former.RootsPEM != "system" && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
+	samePrivateRoots := s.former.RootsPEM != wire.SystemRoots && s.plane != nil && s.plane.RootsPEM == s.former.RootsPEM
 	return samePrivateRoots || age >= 0 && age < askPreviousFor
 }
 

@@ -191,7 +191,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		"path":                 sign(movedTo(2, placeB+"/x", placeA)),
 		"person in it":         sign(movedTo(2, "https://dana@b.example", placeA)),
 		"other spelling":       sign(movedTo(2, "https://B.example:443", placeA)),
-		"no certificate":       sign(trusting(2, "system", placeA)),
+		"no certificate":       sign(trusting(2, "words", placeA)),
 		"torn certificate":     sign(trusting(2, strings.Replace(roots, "M", "A", 3), placeA)),
 		"no authority's":       sign(trusting(2, rootPEM(t, false), placeA)),
 		"a key beside":         sign(trusting(2, roots+"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", placeA)),

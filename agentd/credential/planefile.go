@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"syscall"
 	"time"
 
@@ -46,6 +47,12 @@ func parsePlane(b []byte) (*Plane, error) {
 	return &out, nil
 }
 
+// IsPlane reports whether plane.json can have this content.
+func IsPlane(content []byte) bool {
+	_, err := parsePlane(content)
+	return err == nil
+}
+
 // formerFile is the content of plane.previous.
 type formerFile struct {
 	planeFile
@@ -54,7 +61,7 @@ type formerFile struct {
 
 // readFormer reads plane.previous. If the file is missing or damaged, p is nil.
 func (s *Store) readFormer() (p *Plane, replacedAt time.Time) {
-	b, err := s.fs.Read(previousPlaneFile)
+	b, err := s.fs.Read(PreviousPlaneFile)
 	if err != nil {
 		return nil, time.Time{}
 	}
@@ -80,4 +87,48 @@ func (s *Store) readPlane() (p *Plane, gate gates, problem string, unread bool) 
 		return p, gate, fmt.Sprintf("%s: %v", GateFile, err), errors.As(err, &errno)
 	}
 	return p, gate, "", false
+}
+
+// clockSlack allows for the difference between the clocks of a signer and the machine.
+const clockSlack = time.Hour
+
+// missedAtPreviousURL reports whether st changes the roots, and was signed for the machine's previous URL before the
+// machine moved on to p. Such a statement cannot name the later URL. A machine that takes the URL first, for example
+// because its trial of the roots has failed once, would otherwise refuse the roots for ever.
+func (s *Store) missedAtPreviousURL(p Plane, st *wire.Statement) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if st.Kind != wire.MaterialTrust || s.former == nil || s.former.RootsPEM != p.RootsPEM {
+		return false
+	}
+	signedBefore := s.replacedAt.IsZero() || st.SignedAt.Before(s.replacedAt.Add(clockSlack)) // an older agent records no time
+	return signedBefore && slices.Contains(st.Planes, canonicalURL(s.former.URL))
+}
+
+// Repoint replaces the plane's URL and roots, and keeps the credential. It is for an installer, whose word counts as
+// much as a signed statement. The versions stay, so that no older statement becomes acceptable again.
+func (s *Store) Repoint(url, rootsPEM string) error {
+	next := Plane{URL: url, RootsPEM: rootsPEM}
+	if err := checkPlane(wire.CredentialPlane(next)); err != nil {
+		return err
+	}
+	s.io.Lock()
+	defer s.io.Unlock()
+	unlock, err := s.fs.Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	defer s.reload()
+	if old, err := s.decodePlane(PlaneFile); err == nil {
+		next.URLVersion, next.TrustVersion = old.URLVersion, old.TrustVersion
+	}
+	b, err := encodePlane(next)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(s.fs.Remove(nextPlaneFile), s.fs.Remove(PreviousPlaneFile)); err != nil {
+		return err
+	}
+	return Replace(s.fs, PlaneFile, b)
 }

@@ -24,7 +24,7 @@ const (
 	GateFile     = "gate"
 	recordFile   = "row.json"
 	revokedFile  = "revoked"
-	replacedFile = "credential.replaced"
+	ReplacedFile = "credential.replaced"
 )
 
 type slot int

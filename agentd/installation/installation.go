@@ -60,7 +60,8 @@ var machineID = sync.OnceValue(func() string {
 
 // Find returns an installation's directories. The optional arguments `data` and `run` override the data
 // directory and the runtime directory. By default, Find looks for the account's user-scope installation, then
-// for its system-scope installation, and then for the one that contains this program.
+// for its system-scope installation, and then for the one that contains this program. If only the service record
+// cannot be read, Find returns the likely directories along with its error.
 func Find(a account.Account, getenv func(string) string, data, run string) (place.Dirs, error) {
 	if data == "" {
 		d, err := Resolve(Local(a, getenv))
@@ -92,7 +93,7 @@ func Find(a account.Account, getenv func(string) string, data, run string) (plac
 		case err == nil || errors.Is(err, fs.ErrNotExist):
 			run = guessRuntime(Local(a, getenv), data)
 		default:
-			return place.Dirs{}, err
+			return place.Dirs{Data: data, Runtime: guessRuntime(Local(a, getenv), data)}, err
 		}
 	}
 	return place.Dirs{Data: data, Runtime: run}, nil

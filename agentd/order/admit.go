@@ -82,13 +82,10 @@ func (g *Gate) signedText(sealed []byte) (text []byte, by wire.Signer, err error
 }
 
 // SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the
-// trusted keys, so removing a key takes effect at once.
+// trusted keys, so removing a key takes effect at once. If signers() returns keys with its error, these count.
 func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
 	return func(namespace string, message, signature []byte) (wire.Signer, error) {
-		all, err := signers()
-		if err != nil {
-			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
-		}
+		all, unreadable := signers()
 		keys, err := signerfile.PublicKeys(all)
 		if err != nil {
 			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
@@ -96,6 +93,8 @@ func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
 		fingerprint, err := artifact.Signers(keys).VerifyIn(namespace, message, signature)
 		by, found := signerfile.Find(all, fingerprint)
 		switch {
+		case unreadable != nil && (err != nil || !found):
+			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
 		case errors.Is(err, artifact.ErrUntrusted):
 			return wire.Signer{}, refused(wire.OrderSignerUnknown)
 		case err != nil, !found:

@@ -1,6 +1,8 @@
 package order
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -145,7 +147,8 @@ var errDamaged = errors.New("the journal of orders is damaged")
 // private key.
 func (j *Journal) read(b []byte) error {
 	var d document
-	if json.Unmarshal(b, &d) != nil {
+	content, sum, hasSum := bytes.Cut(b, []byte(sumMember))
+	if json.Unmarshal(b, &d) != nil || hasSum && string(sum) != sumOf(content) {
 		return errDamaged
 	}
 	if d.Schema != journalSchema && d.Schema != "" {
@@ -166,7 +169,22 @@ func (j *Journal) encode() []byte {
 	if err != nil {
 		panic(err) // cannot happen: the document contains only strings, numbers and times
 	}
-	return append(b, '\n')
+	content := bytes.TrimSuffix(b, []byte("}"))
+	return append(content, sumMember+sumOf(content)...)
+}
+
+// sumMember begins the last member of the document, which is the digest of all bytes before it. Without it, a flipped bit
+// in an ID would let that order run again. Released agents ignore the member, and drop it when they write the journal.
+const sumMember = `,"sum":`
+
+// sumOf returns the rest of the file after sumMember.
+func sumOf(content []byte) string { return fmt.Sprintf("\"%x\"}\n", sha256.Sum256(content)) }
+
+// Unused reports whether the journal has never held an order.
+func (j *Journal) Unused() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.orders) == 0 && j.floor.IsZero()
 }
 
 // Recipient returns the public key for encrypting orders to this machine.

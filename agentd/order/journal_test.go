@@ -1,6 +1,7 @@
 package order
 
 import (
+	"bytes"
 	"errors"
 	"strconv"
 	"testing"
@@ -162,4 +163,22 @@ func FuzzOpen(f *testing.F) {
 			t.Errorf("the journal cannot be read back: %t, %v", created, err)
 		}
 	})
+}
+
+func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
+	w := newWorld(t, 0)
+	j := openJournal(t, w)
+	o := w.newOrder("a", time.Hour)
+	if err := j.Start(o, wire.Signer{}, "", "s", w.now); err != nil {
+		t.Fatal(err)
+	}
+	good := j.encode()
+	for bit := range 8 * len(good) {
+		flipped := bytes.Clone(good)
+		flipped[bit/8] ^= 1 << (bit % 8)
+		var again Journal
+		if err := again.read(flipped); !errors.Is(err, errDamaged) && !bytes.Equal(again.encode(), good) {
+			t.Fatalf("bit %d: %v", bit, err)
+		}
+	}
 }

@@ -67,11 +67,11 @@ func New(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting) (*Cli
 // request presents the certificate that source() returns. A connection that was opened with another
 // certificate is not used again.
 func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting, url string, source func() *tls.Certificate) (*Client, error) {
+	p.URL = url
 	tr, err := transport(p, via)
 	if err != nil {
 		return nil, err
 	}
-	p.URL = url
 	c := Over(&mutualTransport{template: tr, source: source}, p, gate)
 	c.mutual, c.roots = true, tr.TLSClientConfig.RootCAs
 	return c, nil
@@ -79,7 +79,7 @@ func NewMutual(p credential.Plane, gate *wire.CredentialGate, via proxy.Setting,
 
 func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	var roots *x509.CertPool // nil means the system's roots
-	if p.RootsPEM != "system" {
+	if p.RootsPEM != wire.SystemRoots {
 		roots = x509.NewCertPool()
 		if !roots.AppendCertsFromPEM([]byte(p.RootsPEM)) {
 			return nil, errors.New("the plane's roots contain no certificate")
@@ -87,7 +87,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	}
 	return via.Apply(&http.Transport{
 		DialContext:            dial,
-		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: roots},
+		TLSClientConfig:        tlsConfig(p, roots),
 		TLSHandshakeTimeout:    connectTimeout,
 		ResponseHeaderTimeout:  answerTimeout,
 		MaxIdleConns:           2,

@@ -2,10 +2,12 @@ package signers
 
 import (
 	"errors"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/spare"
 	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -69,7 +71,13 @@ func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error)
 			}
 		}
 	}
-	return dropped, store(data, keys)
+	if err := store(data, keys); err != nil {
+		return dropped, err
+	}
+	for _, l := range lists { // a list that is lost and has no keys to get is not written
+		err = errors.Join(err, spare.Forget(filepath.Join(data, l.name)))
+	}
+	return dropped, err
 }
 
 // store puts each key into the file of its kind. It writes the file with the widest rights last, so that a full disk

@@ -18,6 +18,7 @@
 package signers
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,6 +26,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/agentd/spare"
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/signerfile"
@@ -58,6 +60,9 @@ func (l list) read(data string) ([]wire.Signer, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	if l.kind == wire.SignerLimited && spare.Flipped(file) { // the bit could widen a limit
+		return nil, fmt.Errorf("cannot read the signers: %s is damaged", file)
 	}
 	keys, _, err := signerfile.Parse(b)
 	if err != nil {
@@ -100,15 +105,22 @@ func (l list) write(data string, text []byte) error {
 
 // List returns every key that the machine accepts, once. It includes the keys whose time has run out.
 func List(data string) ([]wire.Signer, error) {
+	keys, err := Readable(data)
+	if err != nil {
+		return nil, err
+	}
+	return keys, nil
+}
+
+// Readable is like List, but returns the keys of the other files along with the error about one. These keys have at most
+// the rights that List would give them.
+func Readable(data string) (distinct []wire.Signer, failure error) {
 	var all []wire.Signer
 	for _, l := range lists {
 		keys, err := l.read(data)
-		if err != nil {
-			return nil, err
-		}
+		failure = cmp.Or(failure, err)
 		all = append(all, keys...)
 	}
-	var distinct []wire.Signer
 	seen := map[string]bool{}
 	for _, l := range lists {
 		for _, s := range signerfile.OfKind(all, l.kind) {
@@ -118,7 +130,7 @@ func List(data string) ([]wire.Signer, error) {
 			seen[s.Fingerprint] = true
 		}
 	}
-	return distinct, nil
+	return distinct, failure
 }
 
 // Report returns what the machine tells the plane about these signers.

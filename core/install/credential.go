@@ -2,6 +2,7 @@ package install
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -52,7 +53,8 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 	}
 	note = strings.Trim(note+"; "+more, "; ")
 	if op.secret.Empty() {
-		return true, strings.TrimSuffix("the machine has a working credential; "+note, "; "), nil
+		repaired, err := op.repoint(ctx)
+		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
 	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.machine,
 		Generation: op.admitted.Generation, Secret: op.secret.Reveal(),
@@ -68,6 +70,26 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 	}
 	op.inst.newCredential = true
 	return false, note, nil
+}
+
+// repoint gives an admitted machine the plane's URL and roots, if it cannot reach the plane with its own. It returns a
+// note if the machine has changed them.
+func (op *installer) repoint(ctx context.Context) (note string, err error) {
+	doc, err := json.Marshal(wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM})
+	if err != nil {
+		return "", err
+	}
+	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
+		Body: `exec "$1/versions/$2/agentd" credential repoint --data "$1"`})
+	switch {
+	case err != nil:
+		return "", err
+	case res.Exit == fault.Usage: // an older agent lacks this command
+		return "", nil
+	case res.Exit != 0:
+		return "", agentdError(res)
+	}
+	return strings.TrimSpace(string(res.Stdout)), nil
 }
 
 // keepLogin saves this SSH login's environment, umask and resource limits, so that orders run with the same

@@ -51,6 +51,28 @@ func ParseAddress(s string) (Address, error) {
 
 func (a Address) String() string { return a.Audience + "." + a.Recipient }
 
+// announcementPrefix begins the result of Address.Announcement.
+const announcementPrefix = "renewed-"
+
+// Announcement returns a text with which a machine can tell its new key through the plane. It is authenticated with the
+// audience, which the plane does not know. The plane can only repeat an earlier text, whose key decrypts nothing for it.
+func (a Address) Announcement() string {
+	return announcementPrefix + a.Recipient + "-" + a.digest("new recipient", []byte(a.Recipient))[:32]
+}
+
+// IsAnnouncement reports whether the text has the form of an Announcement.
+func IsAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
+
+// Renewed returns the address with the key from an Announcement of the same machine.
+func (a Address) Renewed(announcement string) (Address, error) {
+	recipient, _, _ := strings.Cut(strings.TrimPrefix(announcement, announcementPrefix), "-")
+	next, err := ParseAddress(a.Audience + "." + recipient)
+	if err != nil || !hmac.Equal([]byte(next.Announcement()), []byte(announcement)) {
+		return Address{}, errors.New("it is incomplete, or it does not come from this machine")
+	}
+	return next, nil
+}
+
 // AddressOf returns the address in an agent's identity as a string, or "" if the agent is too old to
 // support orders.
 func AddressOf(id wire.Identity) string {

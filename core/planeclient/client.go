@@ -30,6 +30,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -43,7 +44,7 @@ import (
 )
 
 // SystemRoots selects the trust store of the operating system.
-const SystemRoots = "system"
+const SystemRoots = wire.SystemRoots
 
 const (
 	connectFor = 10 * time.Second
@@ -101,7 +102,7 @@ func New(o Options) (*Client, error) {
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
-		conf.NextProtos = personProtocols
+		conf.NextProtos = slices.Concat(personProtocols, wire.RootHints(o.RootsPEM))
 		return via.Apply(&http.Transport{
 			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
 			TLSClientConfig:        conf,

@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -43,6 +44,19 @@ func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err err
 
 // VerifyPinVia is like VerifyPin, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
 func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
+	rootsPEM, err = verifyPin(ctx, plane, pin, via, personProtocols)
+	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" {
+		return rootsPEM, err
+	}
+	// A plane with --tls-cert presents the certificate of its own CA only on request.
+	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{wire.AnyRootHint}))
+	if ownErr != nil {
+		return "", err
+	}
+	return own, nil
+}
+
+func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protocols []string) (rootsPEM string, err error) {
 	plane, err = wire.PlaneURL(plane)
 	if err != nil {
 		return "", fault.Usagef("%s", err)
@@ -65,7 +79,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		DisableKeepAlives:      true,
 		TLSClientConfig: &tls.Config{
 			MinVersion: tls.VersionTLS13,
-			NextProtos: personProtocols,
+			NextProtos: protocols,
 			// Skip the default verification. VerifyConnection checks the chain against the pinned root instead.
 			InsecureSkipVerify: true,
 			VerifyConnection: func(cs tls.ConnectionState) error {

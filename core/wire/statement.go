@@ -36,7 +36,7 @@ type Statement struct {
 	// ignores the statement.
 	Planes   []string   `json:"planes"`
 	URL      string     `json:"url,omitempty"`       // set only if Kind is MaterialURL
-	RootsPEM string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots, in PEM
+	RootsPEM string     `json:"roots_pem,omitempty"` // only if Kind is MaterialTrust: all trusted roots in PEM, or SystemRoots
 	SignedAt HashedTime `json:"signed_at"`
 }
 
@@ -105,7 +105,7 @@ func (s *Statement) Check() error {
 		if s.URL != "" {
 			return errStatement
 		}
-		if !pemRoots(s.RootsPEM) {
+		if s.RootsPEM != SystemRoots && !pemRoots(s.RootsPEM) {
 			return errStatementRoots
 		}
 	default:

@@ -48,7 +48,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 		"no URL":        func(s *Statement) { s.URL = "" },
 		"roots as well": func(s *Statement) { s.RootsPEM = "x" },
 		"no roots":      func(s *Statement) { s.Kind, s.URL = MaterialTrust, "" },
-		"words":         func(s *Statement) { s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "system" },
+		"words":         func(s *Statement) { s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "none" },
 		"a key": func(s *Statement) {
 			s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
 		},

@@ -146,6 +146,8 @@ type Maintenance interface {
 	// owners and removes the keys, sessions and tokens of the invited owner. Only the holder of the
 	// invitation can then log in as an owner.
 	RecoverOwner(ctx context.Context, owner string, alone bool) (Recovered, error)
+	// BehindOnRoots returns the machines that have not confirmed the latest change of the trust roots.
+	BehindOnRoots(ctx context.Context) (Machines, error)
 }
 
 // Listen creates the admin socket in dir, replacing any existing one. The caller must hold the store's lock.
@@ -193,6 +195,10 @@ func Handler(s Service) http.Handler {
 	})
 	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) {
 		answer(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
+	})
+	mux.HandleFunc("GET /behind-on-roots", func(w http.ResponseWriter, r *http.Request) {
+		v, err := s.BehindOnRoots(r.Context())
+		answer(w, v, err)
 	})
 	mux.HandleFunc("GET /backup", stream(s.Backup))
 	mux.HandleFunc("GET /audit", stream(s.ExportAudit))

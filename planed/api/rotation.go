@@ -38,9 +38,6 @@ func (a *API) engine(c *call) (*rotation.Engine, error) {
 		return nil, &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: "this plane has no gate token",
 			Hint: "create a token with planed gate new FILE, then start the plane with planed serve --gate-token-file FILE"}}
 	}
-	if kind == wire.MaterialTrust {
-		return nil, conflict("cannot rotate the trust roots: the certificate of this plane comes from an external authority (--tls-cert)")
-	}
 	return nil, &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
 }
 

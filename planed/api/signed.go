@@ -103,7 +103,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 			return nil, err
 		}
 		if !s.Running() {
-			if err := a.fits(kind, st); err != nil {
+			if err := a.fits(s, st); err != nil {
 				return nil, conflict("cannot use the signed statement: %s", err)
 			}
 		}
@@ -132,11 +132,11 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	return &signing, err
 }
 
-func (a *API) fits(kind string, st *wire.Statement) error {
-	if kind == wire.MaterialURL {
+func (a *API) fits(s rotation.State, st *wire.Statement) error {
+	if st.Kind == wire.MaterialURL {
 		return a.Place.Check(st)
 	}
-	return a.Trust.Check(st)
+	return a.Trust.Check(s, st)
 }
 
 func conflict(format string, args ...any) error {
@@ -164,7 +164,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 		return ""
 	}
 	doc.Next, doc.Planes = max(s.High, reported)+1, a.ownURLs()
-	doc.Value = a.inUse(doc.Kind)
+	doc.Value = a.inUse(doc.Kind, s)
 	if r := s.Run; r != nil {
 		doc.FromValue, doc.ToValue = value(r.FromSigned), value(r.ToSigned)
 		if doc.FromValue == "" && s.Running() {
@@ -175,9 +175,9 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 
 // inUse returns the URL or trust roots stored in the plane's data directory. The value changes when a rotation
 // ends.
-func (a *API) inUse(kind string) string {
+func (a *API) inUse(kind string, s rotation.State) string {
 	if kind == wire.MaterialURL {
 		return a.Place.Own()[0]
 	}
-	return a.Trust.InUse()
+	return a.Trust.InUse(s)
 }

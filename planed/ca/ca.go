@@ -47,6 +47,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/wire"
 )
 
 const (
@@ -118,7 +119,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber: serial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: "fleet root " + hex.EncodeToString(serial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: wire.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLife),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -202,6 +203,12 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	}
 	s.leaf = leaf
 	return leaf, nil
+}
+
+// Answers reports whether a client that sends this hint (wire.RootHint) can verify Certificate.
+func (s *Server) Answers(hint string) bool {
+	issuedByIt := func(c *x509.Certificate) bool { return wire.RootHint(c.AuthorityKeyId) == hint }
+	return hint == wire.AnyRootHint || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
 }
 
 // template returns a certificate template that expires no later than the intermediate.

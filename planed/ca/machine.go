@@ -90,6 +90,10 @@ func ParseRequest(text string) (Request, error) {
 	return Request{pub, sha256.Sum256(r.RawSubjectPublicKeyInfo)}, nil
 }
 
+// machineCross is how many cross-signed copies of the intermediate a machine gets. Agents accept a chain of at most four
+// certificates, and only the first copy can belong to a root that the plane will trust.
+const machineCross = 2
+
 // Machine issues a certificate for a machine. The certificate expires at the given time, or with the
 // intermediate if that expires earlier. The returned PEM chain holds the machine's certificate, followed by the
 // intermediate and its cross-signed copies.
@@ -100,7 +104,7 @@ func (s *Server) Machine(r Request, machine string, now, until time.Time) (chain
 		return "", nil, fmt.Errorf("cannot issue a machine certificate: %w", err)
 	}
 	chain = string(EncodeCert(leaf)) + string(EncodeCert(s.Intermediate))
-	for _, c := range s.Cross {
+	for _, c := range s.Cross[:min(len(s.Cross), machineCross)] {
 		chain += string(EncodeCert(c))
 	}
 	return chain, leaf, nil

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
 )
@@ -62,6 +63,7 @@ type renewOptions struct {
 	rootKey         string
 	intermediateKey string
 	rehearse        bool
+	force           bool
 }
 
 func caCommand() *command.Command {
@@ -78,11 +80,14 @@ func caCommand() *command.Command {
 				Name: "renew", Summary: "replace the intermediate certificate",
 				Help: "Certificates issued by the old intermediate stay valid until they expire. A running plane loads\n" +
 					"the new intermediate on SIGHUP, without a restart. --rehearse creates a new intermediate\n" +
-					"and a new root in memory, verifies certificates that they issue, and writes nothing.",
+					"and a new root in memory, verifies certificates that they issue, and writes nothing.\n\n" +
+					"After a renewal, former roots do not verify the plane. If a machine may still depend on one,\n" +
+					"the command names it and changes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),
 					command.String(&renew.rootKey, "root-key", "", "key of the root: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
 					command.String(&renew.intermediateKey, "intermediate-key", "", "keep the key of the intermediate in a hardware token, at the pkcs11: `URI`; the key is created if missing"),
 					command.Bool(&renew.rehearse, "rehearse", "test the renewal and write nothing"),
+					command.Bool(&renew.force, "force", "renew even if this cuts off machines that have a former root"),
 				),
 				Run: func(ctx context.Context, c *command.Call) error { return renewAuthority(ctx, c, renew) },
 			},
@@ -145,6 +150,11 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot renew the intermediate while the root is being replaced by %s", ca.Pin(next)).
 			WithHint("finish replacing the root with fleet rotate ca --to %s, or cancel it with fleet rotate ca --abort", ca.Pin(next))
 	}
+	if len(a.Cross) > 0 && !rehearse {
+		if err := checkNobodyIsCutOff(ctx, c, opts.force); err != nil {
+			return err
+		}
+	}
 	r, err := datadir.NewIntermediate(ctx, a.Root, rootKey, opts.intermediateKey, !rehearse, now)
 	if err != nil {
 		return err
@@ -189,4 +199,26 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 	}
 	c.Notef("%s is installed. Send SIGHUP to the running plane to use it.", doc.Intermediate.Subject)
 	return nil
+}
+
+// checkNobodyIsCutOff returns an error if a machine may still depend on a former root, which a renewal ends. With
+// "force", it only prints that error.
+func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error {
+	err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+		behind, err := m.BehindOnRoots(ctx)
+		if err != nil {
+			return fmt.Errorf("cannot find out which machines have a former root: %w", err)
+		}
+		if behind.Count == 0 {
+			return nil
+		}
+		return fault.New(fault.Refused, "machines_behind", "a renewal cuts off machines that have a former root, and these have not confirmed the current one: %s", behind).
+			WithHint("wait until they are back, or delete them; fleet show MACHINE says why one that is present does not move\n" +
+				"with --force, each of them that has a former root needs fleet install again")
+	})
+	if err != nil && force {
+		c.Notef("%s", err)
+		return nil
+	}
+	return err
 }

@@ -22,7 +22,7 @@ import (
 const (
 	nextRoot           = "root.next.pem"
 	nextIntermediate   = "intermediate.next.pem"
-	formerIntermediate = "intermediate.former.pem" // the intermediate's certificate issued by the former root
+	formerIntermediate = "intermediate.former.pem" // the intermediate's certificates from former roots, newest first
 )
 
 func readCert(dir, name string) (*x509.Certificate, error) {
@@ -50,21 +50,23 @@ func certIfAny(dir, name string) (*x509.Certificate, error) {
 func NextRoot(dir string) (*x509.Certificate, error) { return certIfAny(dir, nextRoot) }
 
 // coming reads the certificates of a root rotation, if any: the next root, and the copies of the intermediate
-// that are cross-signed by the next or the former root.
+// that are cross-signed by the next root or by former ones.
 func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err error) {
 	if next, err = NextRoot(dir); err != nil {
 		return nil, nil, err
 	}
-	for _, name := range []string{nextIntermediate, formerIntermediate} {
-		c, err := certIfAny(dir, name)
-		if err != nil {
-			return nil, nil, err
-		}
-		if c != nil {
-			cross = append(cross, c)
-		}
+	issued, err := certIfAny(dir, nextIntermediate)
+	if err != nil {
+		return nil, nil, err
 	}
-	return next, cross, nil
+	former, err := formerCerts(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	if issued != nil {
+		cross = append(cross, issued)
+	}
+	return next, append(cross, former...), nil
 }
 
 // NewRoot creates the next root CA, without replacing the current one. It writes the key to keyFile with mode
@@ -83,6 +85,10 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	a, err := Authority(dir, p)
 	if err != nil {
 		return nil, err
+	}
+	if len(a.Cross) >= maxFormer {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many former roots still verify the plane (limit %d)", maxFormer).
+			WithHint("planed ca renew ends this, and names the machines that would be cut off")
 	}
 	key, err := ca.NewKey()
 	if err != nil {
@@ -132,7 +138,7 @@ func tidyRoots(dir string, root *x509.Certificate) error {
 		return err
 	}
 	if inter != nil && inter.CheckSignatureFrom(root) != nil {
-		if err := durable.WriteFile(at(formerIntermediate), ca.EncodeCert(inter), 0o644); err != nil {
+		if err := keepFormer(dir, inter); err != nil {
 			return err
 		}
 		if err := durable.Rename(at(nextIntermediate), at(fileIntermediate)); err != nil {
@@ -143,7 +149,7 @@ func tidyRoots(dir string, root *x509.Certificate) error {
 }
 
 // DropNextRoot removes the next root, unless it is already in use. It does not
-// remove the key of that root.
+// remove the key of that root. The root keeps verifying the plane, because a machine may have moved to it.
 func DropNextRoot(dir string) error {
 	p, err := Load(dir)
 	if err != nil {
@@ -153,6 +159,13 @@ func DropNextRoot(dir string) error {
 		return err
 	} else if next != nil && ca.Pin(next) == p.CAPin {
 		return tidyRoots(dir, next)
+	}
+	issued, err := certIfAny(dir, nextIntermediate)
+	if err == nil && issued != nil {
+		err = keepFormer(dir, issued)
+	}
+	if err != nil {
+		return err
 	}
 	return errors.Join(durable.Remove(filepath.Join(dir, nextRoot)), durable.Remove(filepath.Join(dir, nextIntermediate)))
 }

@@ -100,7 +100,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 			t.Fatal(err)
 		}
 		verifies(cut, old)
-		if got := authority(t, cut); !got.Root.Equal(old) || len(got.Trusted()) != 1 || len(got.Cross) != 0 {
+		if got := authority(t, cut); !got.Root.Equal(old) || len(got.Trusted()) != 1 || n < 2 && got.Try(now, root) != nil {
 			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.Trusted()), len(got.Cross))
 		}
 	}
@@ -147,5 +147,36 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 				t.Errorf("after step %d: root.pem has another root: %v", n, err)
 			}
 		}
+	}
+}
+
+func TestEveryFormerRootVerifiesThePlane(t *testing.T) { // R26
+	dir, now := filepath.Join(t.TempDir(), "plane"), time.Now()
+	if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://a.example", Owner: "dana", Now: now}); err != nil {
+		t.Fatal(err)
+	}
+	roots := []*x509.Certificate{authority(t, dir).Root}
+	for i := range maxFormer {
+		root, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		roots = append(roots, root)
+		end := UseNextRoot
+		if i%3 == 2 {
+			end = DropNextRoot
+		}
+		if err := end(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a := authority(t, dir)
+	for i, root := range roots {
+		if err := a.Try(now, root); err != nil {
+			t.Errorf("root %d: %v", i, err)
+		}
+	}
+	if _, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now); err == nil || !strings.Contains(err.Error(), "too many") {
+		t.Errorf("one more root: %v", err)
 	}
 }

@@ -162,7 +162,11 @@ func (s *Server) present(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if s.asksForPages(hello) {
 		return s.pagesCert.Certificate()
 	}
-	c, err := s.certs.Certificate()
+	certs := s.certs
+	if s.wantsOwnCertificate(hello) {
+		certs = s.authority
+	}
+	c, err := certs.Certificate()
 	if err != nil {
 		err = fmt.Errorf("cannot present a certificate: %w", err)
 		s.opts.Log.Error("cannot present a certificate", "error", err.Error())

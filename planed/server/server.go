@@ -58,6 +58,7 @@ type Server struct {
 	authority  *authority
 	pagesCert  *fileCert // nil without --pages-tls-cert
 	expiry     *expiry.Watch
+	presented  datadir.Presented
 	sink       *audit.Sink
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
@@ -68,7 +69,7 @@ type Server struct {
 	gate       *gate.Gate       // nil without --gate-token-file
 	gateEngine *rotation.Engine // nil if gate is nil
 	place      *signed.URL
-	trust      *signed.Trust      // nil with --tls-cert
+	trust      *signed.Trust
 	engines    []*rotation.Engine // one for each kind of material that can be rotated
 	replica    *asReplica         // nil unless the store is PostgreSQL
 
@@ -155,6 +156,9 @@ func Start(o *Options) (_ *Server, err error) {
 	shared, _ := s.store.(*postgres.Store)
 	if shared != nil {
 		shared.SetPolicy(o.Policy)
+	}
+	if err = s.settleCertificates(); err != nil {
+		return nil, err
 	}
 	if err = s.openMaterial(); err != nil {
 		return nil, err

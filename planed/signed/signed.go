@@ -20,6 +20,8 @@
 //     presents the certificate that this root issued for the intermediate's key,
 //     along with the one that the new root issued. Machines that slept and trust only the old root can
 //     therefore still connect. This certificate has no other effect.
+//   - The trust roots can be those of the machines' operating systems. This value exists only in the store. The
+//     plane's own root stays trusted meanwhile, because it verifies the certificates of machines.
 //
 // The package must not depend on HTTP.
 package signed
@@ -95,6 +97,9 @@ func Read(kind string, s rotation.Signed) (*wire.Statement, rotation.Signing, er
 func digestOf(st *wire.Statement) (secret.Digest, error) {
 	if st.Kind == wire.MaterialURL {
 		return digest(st.URL), nil
+	}
+	if st.RootsPEM == wire.SystemRoots {
+		return systemRoots, nil
 	}
 	root, err := rootOf(st)
 	if err != nil {

@@ -41,6 +41,26 @@ type Trust struct {
 
 var _ rotation.Material = (*Trust)(nil)
 
+// systemRoots is the digest of the value wire.SystemRoots.
+var systemRoots = digest(wire.SystemRoots)
+
+// usesSystemRoots reports whether the system's roots are in use. During a rotation, this refers to the old value.
+func usesSystemRoots(s rotation.State) bool {
+	if s.Running() {
+		return s.Run.FromDigest == systemRoots
+	}
+	return s.Digest == systemRoots
+}
+
+// HoldsOwnRoot reports whether a machine with this version of the roots is known to trust the plane's own root.
+func HoldsOwnRoot(s rotation.State, version int64) bool {
+	st, _, err := Read(wire.MaterialTrust, s.Given())
+	return err == nil && st.Version == version && st.RootsPEM != wire.SystemRoots
+}
+
+// has reports whether the plane can use the value with this digest.
+func (t *Trust) has(d secret.Digest) bool { return d == systemRoots || t.find(d) != nil }
+
 // Now is the version of the roots that machines should hold.
 func (t *Trust) Now() *Now { return t.now.Load() }
 
@@ -80,7 +100,11 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	if err != nil {
 		return primary, nil, nil, err
 	}
-	primary, secondary = loaded(s, rootDigest(t.Authority.Current().Root), func(d secret.Digest) bool { return t.find(d) != nil })
+	value := rootDigest(t.Authority.Current().Root)
+	if usesSystemRoots(s) {
+		value = systemRoots
+	}
+	primary, secondary = loaded(s, value, t.has)
 	return primary, secondary, func() {}, nil
 }
 
@@ -88,7 +112,7 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 // statement. It does not create the root; "planed ca new-root" must already have done that.
 func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	h, err := made(t.Store, wire.MaterialTrust, version)
-	if err == nil && t.find(h.Digest) == nil {
+	if err == nil && !t.has(h.Digest) {
 		return h, errors.New("the plane's host no longer has the new root that the signed statement names; run planed ca new-root to create one")
 	}
 	return h, err
@@ -105,13 +129,12 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	var retired []*x509.Certificate
 	for _, h := range living {
 		known[h.Version] = h.Digest
-		root := t.find(h.Digest)
 		switch {
-		case root == nil:
+		case !t.has(h.Digest):
 		case s.Accepts(h.Version, h.Digest):
 			versions = append(versions, h.Version)
-		case s.Running() && s.Run.Step == wire.StepNarrow:
-			retired = append(retired, root)
+		case s.Running() && s.Run.Step == wire.StepNarrow && s.Run.FromDigest != systemRoots && s.Run.ToDigest != systemRoots:
+			retired = append(retired, t.find(h.Digest))
 		}
 	}
 	t.byNumber.Store(&known)
@@ -136,7 +159,11 @@ func (t *Trust) digest(version int64) secret.Digest {
 // they must after the rotation. It also checks that the retired root is no longer trusted.
 func (t *Trust) Prove(_ context.Context, retired int64) error {
 	a := t.Authority.Current()
-	kept := t.find(t.digest(t.now.Load().Version))
+	target := t.digest(t.now.Load().Version)
+	if target == systemRoots {
+		return nil // only a machine can tell what its system trusts, and each has tested that
+	}
+	kept := t.find(target)
 	if kept == nil {
 		return errors.New("the new root is missing")
 	}
@@ -168,19 +195,34 @@ func (t *Trust) Erase(keep int64) error {
 // Only reports whether the CA's only root is the one with the given version.
 func (t *Trust) Only(version int64) bool {
 	next, err := datadir.NextRoot(t.Dir)
-	return err == nil && next == nil && rootDigest(t.Authority.Current().Root) == t.digest(version)
+	value := t.digest(version)
+	return err == nil && next == nil && (value == systemRoots || value == rootDigest(t.Authority.Current().Root))
 }
 
-// InUse returns the root of the plane's certificate chain, as PEM.
-func (t *Trust) InUse() string { return string(ca.EncodeCert(t.Authority.Current().Root)) }
+// InUse returns the plane's root as PEM, or wire.SystemRoots if machines were moved to those.
+func (t *Trust) InUse(s rotation.State) string {
+	if usesSystemRoots(s) {
+		return wire.SystemRoots
+	}
+	return string(ca.EncodeCert(t.Authority.Current().Root))
+}
 
-// Check returns an error if a rotation to the root in the statement could not succeed.
-func (t *Trust) Check(st *wire.Statement) error {
+// Check returns an error if a rotation from the state s to the roots in the statement could not succeed.
+func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
+	if st.RootsPEM == wire.SystemRoots {
+		if usesSystemRoots(s) {
+			return errors.New("the machines already trust the system's roots")
+		}
+		return t.Planes(st)
+	}
 	root, err := rootOf(st)
 	if err != nil {
 		return err
 	}
 	a := t.Authority.Current()
+	if root.Equal(a.Root) && usesSystemRoots(s) {
+		return t.Planes(st)
+	}
 	if root.Equal(a.Root) {
 		return errors.New("the plane already uses this root")
 	}

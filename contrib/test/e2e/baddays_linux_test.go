@@ -165,8 +165,8 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 			return nil
 		})
 		// Stop the agent before damaging its credential file. The plane shows the new generation before the agent has
-		// finished the rotation, so a running agent could still overwrite the damaged file.
-		w.sh(h, damage, "systemctl --user stop fleet-agent; "+tear[damage]+"; systemctl --user start fleet-agent")
+		// finished the rotation, so a running agent could still overwrite the damaged file. With its copy, the agent would repair it.
+		w.sh(h, damage, "systemctl --user stop fleet-agent; rm -f "+file+".copy; "+tear[damage]+"; systemctl --user start fleet-agent")
 		w.poll("the agent to report the damage and keep running", func() error {
 			out := w.sh(h, damage, "~/.local/share/fleet-agent/*/current/agentd status --json || true")
 			if !strings.Contains(out, "credential_damaged") || !strings.Contains(out, `"running"`) {

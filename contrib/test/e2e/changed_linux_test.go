@@ -24,7 +24,7 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 
 	// Without the file "installation", fleet finds no installation at the link's destination. The agent still runs,
 	// so the uninstall must refuse.
-	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv installation away")
+	w.sh(h, "dana", "cd ~/data/fleet-agent/* && flock credential.lock sh -c 'rm -f installation.copy; mv installation away'")
 	w.fails(9, "nothing was removed", "uninstall", "box")
 	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv away installation && : >service.json")
 	w.must("fleet", "uninstall", "box")

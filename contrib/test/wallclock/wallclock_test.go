@@ -196,6 +196,7 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 		"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute,
 		"a day ahead": day, "a day behind": -day,
 		"10 years ahead": 10 * year, "10 years behind": -10 * year,
+		"in 1970": time.Until(time.Unix(3600, 0)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -221,7 +222,7 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 				if m.Accepting || m.Lifecycle.State != wire.LifecycleRunning {
 					t.Errorf("want a running machine that is present and does not accept work, got %+v", m)
 				}
-			} else if off < 10*time.Minute && off > -10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
+			} else if off < 10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
 				t.Errorf("want a check that failed because of the clock, got %+v", s.LastCheck)
 			}
 			// No machine was admitted or deleted.
@@ -294,10 +295,10 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 	}
 }
 
-// TestResumeFromSnapshotWaitsForClock resumes a machine with the old clock of a snapshot,
-// so that the plane's certificate is not valid yet. The machine reports the wrong clock,
-// tries again, and works as soon as the clock is right.
-func TestResumeFromSnapshotWaitsForClock(t *testing.T) { // R22, R27
+// TestResumeFromSnapshotReportsClock resumes a machine with the old clock of a snapshot,
+// so that the plane's certificate is not valid yet. The machine reports the wrong clock
+// to the plane, and accepts work as soon as the clock is right.
+func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
@@ -325,12 +326,7 @@ func TestResumeFromSnapshotWaitsForClock(t *testing.T) { // R22, R27
 	if err := w.process.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	s := w.status("the clock to be reported", func(s wire.AgentStatus) bool {
-		return s.LastCheck != nil && !s.LastCheck.OK && slices.ContainsFunc(s.Blockers, skewed)
-	})
-	if !strings.Contains(s.LastCheck.Error, "days behind") {
-		t.Errorf("want an error that says how far the clock is behind, got %+v", s.LastCheck)
-	}
+	w.row("clock_skew at the plane", func(m wire.Machine) bool { return slices.ContainsFunc(m.Readiness.Blockers, skewed) })
 	if after, err := os.ReadFile(filepath.Join(w.data, "credential")); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the credential has changed: %v", err)
 	}

@@ -38,6 +38,7 @@ func remedy(o wire.OrderRecord) string {
 		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
+			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
 			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"

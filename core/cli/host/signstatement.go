@@ -56,7 +56,9 @@ func (opts *signStatementOptions) run(ctx context.Context, e *env, c *command.Ca
 	}
 	defer done()
 	what := "the plane is at " + st.Value()
-	if st.Kind == wire.MaterialTrust {
+	if st.RootsPEM == wire.SystemRoots {
+		what = "the plane has a public certificate, which the roots of each machine's system verify"
+	} else if st.Kind == wire.MaterialTrust {
 		pin, err := pinOf(st.RootsPEM)
 		if err != nil {
 			return err

@@ -16,6 +16,7 @@ const drillBack = 10 * time.Minute
 
 type drillRotateOptions struct {
 	timeout time.Duration
+	quiet   bool
 }
 
 func drillRotateCommand() *command.Command {
@@ -29,7 +30,7 @@ code is 3 if there are any.
 
 The drill never locks out a machine, so it can run from cron. A second drill joins one that
 is already running.`,
-		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "end the drill after `D` at the latest")),
+		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "end the drill after `D` at the latest"), quietFlag(&opts.quiet)),
 		Run:   func(ctx context.Context, c *command.Call) error { return runDrillRotate(ctx, c, opts) },
 	}
 }
@@ -38,6 +39,7 @@ func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOption
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be more than 0")
 	}
+	c = silenced(c, opts.quiet)
 	client, err := ask.Connect(c)
 	if err != nil {
 		return err

@@ -28,6 +28,7 @@ const (
 
 type rolloutOptions struct {
 	status, resume, abort bool
+	quiet                 bool
 	leave                 []string
 	timeout               time.Duration
 	timeoutSet            bool
@@ -39,7 +40,8 @@ func (o *rolloutOptions) flags() command.Flags {
 		command.Bool(&o.status, "status", "show the current or last rotation, and change nothing"),
 		command.Bool(&o.resume, "resume", "wait for the current rotation, and start no new one"),
 		command.Bool(&o.abort, "abort", "return to the previous version"),
-		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name; more machines can follow as arguments"),
+		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
+		quietFlag(&o.quiet),
 		command.Duration(&o.timeout, "timeout", rolloutWait, "give up after `D`; 0 means no limit").WasSet(&o.timeoutSet),
 	}
 }
@@ -62,11 +64,19 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", rotateVerb(kind))
 	case len(o.leave) > 0 && (o.status || o.abort):
 		return fault.Usagef("--leave has no effect with --status or --abort")
+	case o.status && o.quiet:
+		return fault.Usagef("--quiet has no effect with --status")
 	case o.status && o.timeoutSet:
 		return fault.Usagef("--timeout has no effect with --status")
 	}
 	for _, name := range o.skipped(c) {
 		if isEndpoint(name) {
+			continue
+		}
+		if isSelector(name) {
+			if _, err := wire.ParseSelector(name); err != nil {
+				return fault.Usagef("--leave: %s", err)
+			}
 			continue
 		}
 		if err := fanout.CheckWord(name); err != nil {
@@ -83,6 +93,9 @@ func (o rolloutOptions) skipped(c *command.Call) []string { return slices.Concat
 // isEndpoint reports whether a value of --leave is the path of an endpoint of the plane. A path stands for all callers
 // of that endpoint that the plane cannot identify.
 func isEndpoint(name string) bool { return strings.HasPrefix(name, "/") }
+
+// isSelector reports whether a value of --leave selects machines by their labels. No name contains this character.
+func isSelector(name string) bool { return strings.Contains(name, "=") }
 
 // resumes reports whether the command continues a running rotation instead of starting one. That is the case
 // with --resume, and for `fleet rotate url` and `fleet rotate ca` when neither --to nor --abort is given.
@@ -145,11 +158,19 @@ func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client
 	return nil
 }
 
-// resolveSkipped replaces the names of machines by their IDs. Endpoints stay as they are.
+// resolveSkipped replaces names and selectors by the IDs of their machines. Endpoints stay as they are.
 func resolveSkipped(ctx context.Context, client *planeclient.Client, names []string) (resolved []string, err error) {
 	for _, name := range names {
 		if isEndpoint(name) {
 			resolved = append(resolved, name)
+			continue
+		}
+		if isSelector(name) {
+			ids, err := selectSkipped(ctx, client, name)
+			if err != nil {
+				return nil, err
+			}
+			resolved = append(resolved, ids...)
 			continue
 		}
 		m, err := fanout.AtPlane(ctx, client, name, true)
@@ -159,6 +180,21 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 		resolved = append(resolved, m.ID)
 	}
 	return resolved, nil
+}
+
+// maxSkipped is how many machines the plane leaves out of one rotation.
+const maxSkipped = 1000
+
+// selectSkipped returns the IDs of the machines that a selector matches. If they are too many, it returns the absent ones.
+func selectSkipped(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
+	machines, err := client.Places(ctx, wire.MachineFilter{Selector: selector})
+	if err == nil && len(machines) > maxSkipped {
+		machines, err = client.Places(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
+	}
+	for _, m := range machines {
+		ids = append(ids, m.ID)
+	}
+	return ids, err
 }
 
 // steerRotation aborts, starts or joins a rotation, as the options ask, and returns its state.

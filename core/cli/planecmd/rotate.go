@@ -2,6 +2,7 @@ package planecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -27,6 +28,7 @@ type rotateOptions struct {
 	kindSet    bool
 	olderThan  time.Duration
 	wait       bool
+	quiet      bool
 	timeout    time.Duration
 	timeoutSet bool
 }
@@ -63,6 +65,7 @@ rotate.`,
 			command.Duration(&opts.olderThan, "older-than", 0, "only credentials that are at least `D` old"),
 			command.Bool(&opts.wait, "wait", "wait until the machines have rotated"),
 			command.Duration(&opts.timeout, "timeout", rotateWait, "with --wait, give up after `D`; 0 means no limit").WasSet(&opts.timeoutSet),
+			quietFlag(&opts.quiet),
 		).With(rotateSpec.Flags()...),
 		Max:   -1,
 		Verbs: []*command.Command{rotateGateCommand(), rotateURLCommand(), rotateCACommand()},
@@ -84,6 +87,7 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
+	c = silenced(c, opts.quiet)
 	selection, err := rotateSpec.Parse(c)
 	if err != nil {
 		return err
@@ -104,7 +108,13 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 		fetch:  newFetcher(client, selection, machines),
 		slots:  make(chan struct{}, askAtOnce),
 	}
-	return selection.Each(ctx, c, machines, r.rotateOne, nil)
+	var failures failureLog
+	err = selection.Each(ctx, c, machines, failures.around(r.rotateOne), nil)
+	var exit *command.Exit
+	if opts.quiet && errors.As(err, &exit) && exit.Status == fault.Partial {
+		return failures.summary(len(machines))
+	}
+	return err
 }
 
 // credentialRotation holds the state of a running fleet rotate command.

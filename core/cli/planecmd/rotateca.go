@@ -16,7 +16,7 @@ func rotateCACommand() *command.Command {
 	var opts signedOptions
 	return &command.Command{
 		Name:    "ca",
-		Args:    "--to PIN|FILE [--leave MACHINE…]",
+		Args:    "--to PIN|FILE|system [--leave MACHINE…]",
 		Summary: "change the root certificate of the plane on all machines",
 		Help: `First run planed ca new-root on the plane's host. It creates a root and prints its pin. After
 a SIGHUP, the plane uses a certificate that both roots verify.
@@ -26,12 +26,15 @@ signers (fleet install --signers). A machine tests a connection that only the ne
 verifies. It keeps the old root if that fails.
 
 The steps are those of fleet rotate gate. After the last step, machines and this computer do
-not trust the old root. A machine that was offline returns by itself until the next planed ca
-renew.
+not trust the old root. A machine that was offline returns by itself, also after several
+rotations. planed ca renew ends that, and refuses while a machine is missing.
+
+--to system moves the machines to a public certificate (planed serve --tls-cert), which the
+roots of their systems verify. --to PIN moves them back.
 
 --abort signs the old root again. After the rotation, other people must log in again with the
 new pin. If --timeout ends first, the exit code is 8.`,
-		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, or a file with its certificate")...),
+		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		Max:   -1,
 		Run:   func(ctx context.Context, c *command.Call) error { return runRotateCA(ctx, c, opts) },
 	}
@@ -50,13 +53,15 @@ func runRotateCA(ctx context.Context, c *command.Call, opts signedOptions) error
 	}
 	defer client.Close()
 
-	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
+	stderr := c.Stderr
+	c = silenced(c, opts.quiet)
+	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, stderr: stderr, plane: plane, client: client}
 	return runRollout(ctx, c, client, mover, opts.rolloutOptions)
 }
 
 // checkNewRoot checks that --to is a pin or an existing file. signedMover.newRoot reads the certificate later.
 func checkNewRoot(opts signedOptions) error {
-	if !opts.toSet {
+	if !opts.toSet || opts.to == wire.SystemRoots {
 		return nil
 	}
 	if strings.HasPrefix(opts.to, "sha256:") {

@@ -46,7 +46,7 @@ func runRotateGate(ctx context.Context, c *command.Call, opts rolloutOptions) er
 		return err
 	}
 	defer client.Close()
-	return runRollout(ctx, c, client, gateMover{}, opts)
+	return runRollout(ctx, silenced(c, opts.quiet), client, gateMover{}, opts)
 }
 
 // gateMover is the mover for the gate token. The plane generates the new token itself.

@@ -49,7 +49,9 @@ func runRotateURL(ctx context.Context, c *command.Call, opts signedOptions) erro
 	}
 	defer client.Close()
 
-	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: c, plane: plane, client: client}
+	stderr := c.Stderr
+	c = silenced(c, opts.quiet)
+	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: c, stderr: stderr, plane: plane, client: client}
 	return runRollout(ctx, c, client, mover, opts.rolloutOptions)
 }
 

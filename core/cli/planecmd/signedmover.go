@@ -69,6 +69,7 @@ type signedMover struct {
 	newValue string // the new URL or root certificate
 	opts     signedOptions
 	call     *command.Call
+	stderr   *command.Text // the real standard error, also with --quiet
 	plane    *operator.Plane
 	client   *planeclient.Client
 
@@ -119,6 +120,9 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 	if s.material != wire.MaterialTrust {
 		return nil
 	}
+	if s.newValue == wire.SystemRoots || s.plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
+		return s.recordWithSystemRoots(ctx, r)
+	}
 	if s.newValue != "" {
 		if err := s.plane.AddRoots(ctx, s.newValue); err != nil {
 			return err
@@ -130,12 +134,41 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 	return s.plane.KeepOnlyRoots(ctx, r.Value)
 }
 
-// newRoot returns the root that --to names, as PEM.
-func (s *signedMover) newRoot(ctx context.Context) (string, error) {
-	if s.plane.RootsPEM() == planeclient.SystemRoots {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "%s uses a public certificate, so it has no root to rotate", s.plane.URL())
+// recordWithSystemRoots is record for a move to or from the system's roots. The plane has both certificates, so fleet
+// changes what it trusts only at the end, and only to the value that the person has named.
+func (s *signedMover) recordWithSystemRoots(ctx context.Context, r wire.MaterialRotation) error {
+	switch {
+	case r.State != wire.RotationDone || hasValue(s.material, s.plane.RootsPEM(), r.Value):
+	case s.newValue != "" && hasValue(s.material, r.Value, s.newValue):
+		return s.plane.SetRoots(ctx, s.newValue)
+	default:
+		s.call.Notef("this computer still trusts what it trusted before; to change that, run fleet login %s with the new --ca-pin", s.plane.URL())
 	}
+	return nil
+}
+
+// checkPublicCertificate returns an error unless the roots of this computer's system verify the plane.
+func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
+	client, err := planeclient.New(planeclient.Options{URL: s.plane.URL(), RootsPEM: planeclient.SystemRoots})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	// The request has no token, so the plane's refusal is the expected answer.
+	_, err = client.MaterialRotation(ctx, s.material)
+	if err == nil || fault.Of(err).Code == wire.CodeLoginRequired {
+		return nil
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "the system's roots do not verify the plane: %s", err).
+		WithHint("first start the plane with planed serve --tls-cert FILE --tls-key FILE; machines keep working meanwhile")
+}
+
+// newRoot returns the root that --to names as PEM, or wire.SystemRoots.
+func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 	to := s.opts.to
+	if to == wire.SystemRoots {
+		return to, s.checkPublicCertificate(ctx)
+	}
 	if strings.HasPrefix(to, "sha256:") {
 		root, err := planeclient.VerifyPin(ctx, s.plane.URL(), to)
 		var f *fault.Error
@@ -166,6 +199,9 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 			return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: the plane reports %s as its previous URL, but fleet uses %s", view.Clean(r.FromValue), s.plane.URL()).
 				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", command.Quote(r.FromValue))
 		}
+		return s.sign(ctx, r, r.FromValue, req)
+	}
+	if r.FromValue == wire.SystemRoots && s.plane.RootsPEM() == wire.SystemRoots {
 		return s.sign(ctx, r, r.FromValue, req)
 	}
 	root, err := planeclient.OneRoot([]byte(r.FromValue))
@@ -240,7 +276,7 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 // hasValue reports whether two URLs are equal or, for root certificates, whether the PEM bundle `a` contains the
 // certificate `b`.
 func hasValue(kind, a, b string) bool {
-	if kind == wire.MaterialTrust {
+	if kind == wire.MaterialTrust && b != wire.SystemRoots {
 		return planeclient.HasRoot(a, b)
 	}
 	return a == b

@@ -47,11 +47,19 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 	}
 	// Raw is safe here, because fleet-host has already escaped the control characters in its standard
 	// error.
-	signature, exit, err := ask.RunHost(ctx, bytes.NewReader(b), s.call.Stderr.Raw(), args...)
+	var withheld bytes.Buffer
+	notes := s.call.Stderr.Raw()
+	if s.opts.quiet {
+		notes = &withheld
+	}
+	signature, exit, err := ask.RunHost(ctx, bytes.NewReader(b), notes, args...)
 	if err != nil {
 		return err
 	}
 	if exit != 0 {
+		if s.opts.quiet {
+			withheld.WriteTo(s.stderr.Raw()) // only this text has the reason
+		}
 		return fault.New(exit, "not_signed", "the statement was not signed")
 	}
 	req.Statement = string(b)

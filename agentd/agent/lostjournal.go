@@ -1,0 +1,63 @@
+package agent
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/wire"
+)
+
+// A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
+// key in a blocker, in a form that the plane cannot forge (order.Address.Announcement).
+
+// journalNote is the content of the file that shows whether the journal was replaced.
+type journalNote struct {
+	Recipient string    `json:"recipient"`        // the public key of the journal that agentd has opened last
+	LostAt    time.Time `json:"lost_at,omitzero"` // when agentd found a journal with another key
+}
+
+// noteJournal compares the journal's key with that of the last run. "damaged" means that agentd has just replaced a
+// damaged journal.
+func (a *Agent) noteJournal(recipient string, damaged bool) {
+	file := filepath.Join(a.Dirs.Data, place.OrdersNoteFile)
+	var note journalNote
+	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
+		note = journalNote{}
+	}
+	if note.Recipient != recipient {
+		if damaged || note.Recipient != "" {
+			note.LostAt = time.Now()
+		}
+		note.Recipient = recipient
+		b, _ := json.Marshal(note) // cannot fail for the present time
+		if err := durable.WriteFile(file, b, 0o600); err != nil {
+			a.Log.Warn("cannot record the key of the journal of orders", "error", err)
+		}
+	}
+	if !note.LostAt.IsZero() {
+		a.journalLostAt.Store(&note.LostAt)
+	}
+}
+
+// journalBlocker returns the blocker for a lost journal, or nil. It blocks until an order with the new key has arrived.
+// It then warns for as long as an order can wait, because other people's computers need the key too.
+func (a *Agent) journalBlocker() *wire.Blocker {
+	lostAt, r := a.journalLostAt.Load(), a.orders.Load()
+	if lostAt == nil || r == nil {
+		return nil
+	}
+	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
+		Detail: "the machine has lost its journal of orders, and refuses the orders of each computer that does not know its new key",
+		Remedy: "run fleet host audience MACHINE " + r.Gate.Address.Announcement() + " and submit an order"}
+	if r.Journal.Unused() {
+		return b
+	}
+	if time.Since(*lostAt) > wire.MaxOrderLife {
+		return nil
+	}
+	b.Severity = wire.SeverityWarn
+	return b
+}

@@ -1,0 +1,122 @@
+package agent
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/agentd/certificate"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/spare"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/wire"
+)
+
+// spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
+// of orders and the lists of signers never come back from one, because that could repeat an order or a removed key. The
+// records of removed keys and of a team's last list do, because they only forbid.
+var spared = []spare.File{
+	{Name: credential.CurrentFile, Valid: credential.IsCredential, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
+	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
+	{Name: certificate.CurrentFile, Valid: certificate.IsKey, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
+	{Name: place.InstallationFile, Valid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
+	{Name: proxy.File, Valid: json.Valid},
+	{Name: place.ServiceFile, Valid: json.Valid},
+	{Name: place.LoginFile, Valid: json.Valid},
+	{Name: place.RemovedSignersFile, Valid: json.Valid},
+	{Name: place.TeamListFile, Valid: json.Valid},
+	{Name: place.SignersFile, Valid: isSignerList, ReportOnly: true},
+	{Name: place.OrderSignersFile, Valid: isSignerList, ReportOnly: true},
+	{Name: place.LimitedSignersFile, Valid: isSignerList, ReportOnly: true},
+}
+
+func isInstallationID(content []byte) bool {
+	id, err := hex.DecodeString(strings.TrimSpace(string(content)))
+	return err == nil && len(id) == 16
+}
+
+func isSignerList(content []byte) bool {
+	_, _, err := signerfile.Parse(content)
+	return err == nil
+}
+
+// Repair repairs the damaged files in the data directory from their copies, and updates the other copies.
+func Repair(data string) (spare.Result, error) {
+	return spare.Keep(data, spared, credential.Dir(data).Lock)
+}
+
+// repairShownFor is how long the plane shows that a file was repaired, unless agentd restarts.
+const repairShownFor = 24 * time.Hour
+
+// repairs remembers what Repair has found during this run.
+type repairs struct {
+	mu         sync.Mutex
+	repaired   []string
+	repairedAt time.Time
+	problem    string // the last error that was logged
+}
+
+// keepFiles calls Repair, and makes the running agent use the files that it has repaired.
+func (a *Agent) keepFiles() (damaged []string) {
+	result, err := Repair(a.Dirs.Data)
+	a.noteRepairs(result.Repaired, err)
+	if len(result.Repaired) > 0 {
+		a.loadProxy()
+		a.store.Reload()
+		a.certs.Reload()
+		if l := a.loop.Load(); l != nil {
+			l.Reload()
+		}
+	}
+	return result.Damaged
+}
+
+func (a *Agent) noteRepairs(repaired []string, err error) {
+	r := &a.repairs
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && err.Error() != r.problem {
+		r.problem = err.Error()
+		a.Log.Warn("cannot keep the copies of the agent's files", "error", err)
+	}
+	for _, name := range repaired {
+		a.Log.Warn("repaired a damaged file from its copy", "file", name)
+		r.repairedAt = time.Now()
+		if !slices.Contains(r.repaired, name) {
+			r.repaired = append(r.repaired, name)
+		}
+	}
+}
+
+const replaceSigners = "run fleet install HOST --signers FILE"
+
+// fileBlockers repairs what it can, and returns the blockers for damaged files.
+func (a *Agent) fileBlockers() (out []wire.Blocker) {
+	if damaged := a.keepFiles(); len(damaged) > 0 {
+		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
+			Detail: "a list of signers is damaged or missing, so the machine may refuse keys that it should accept: " + strings.Join(damaged, ", "),
+			Remedy: replaceSigners + "; without SSH, run agentd enroll --signers FILE on the machine"})
+	}
+	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, place.InstallationFile))
+	if err == nil && !isInstallationID(id) {
+		out = append(out, wire.Blocker{Code: "installation_damaged", Severity: wire.SeverityBlock,
+			Detail: "the file installation is damaged and has no usable copy, so the machine refuses all orders",
+			Remedy: "restore the file from a backup; or delete the machine, remove the file, and install the machine again"})
+	}
+	r := &a.repairs
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.repaired) > 0 && time.Since(r.repairedAt) < repairShownFor {
+		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
+			Detail: "agentd has repaired damaged files from their copies: " + strings.Join(r.repaired, ", "),
+			Remedy: "check the machine's disk; this warning ends after a day, or when agentd restarts"})
+	}
+	return out
+}

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/wire"
+)
+
+const (
+	maxPlaneDocument = 256 << 10
+	reachWithin      = 10 * time.Second
+)
+
+func repointCommand() *command.Command {
+	return &command.Command{
+		Name: "repoint", Summary: "replace a URL or root with which the machine cannot reach its plane",
+		Help: "The input is a JSON object with the members url and roots_pem. Nothing changes if the stored\n" +
+			"values work, or if the given ones do not. The credential stays. fleet install runs this command.",
+		Run: inDirs(runRepoint),
+	}
+}
+
+// runRepoint keeps stored values that work, because the installer's own root may be the outdated one.
+func runRepoint(ctx context.Context, c *command.Call, d place.Dirs) error {
+	var doc wire.CredentialPlane
+	if json.NewDecoder(io.LimitReader(c.Input(), maxPlaneDocument)).Decode(&doc) != nil {
+		return fault.Usagef("the input is not a JSON object with the members url and roots_pem")
+	}
+	store := credential.Open(credential.Dir(d.Data))
+	stored, _ := store.Plane()
+	given := credential.Plane{URL: doc.URL, RootsPEM: doc.RootsPEM}
+	if stored != nil && stored.URL == given.URL && stored.RootsPEM == given.RootsPEM {
+		return nil
+	}
+	via := proxy.FromEnv(c.Getenv)
+	if setting, _ := proxy.Load(d.Data); setting != nil {
+		via = *setting
+	}
+	// The stored values come last, so that a plane that is just starting does not make them look wrong.
+	if !reaches(ctx, given, via) || stored != nil && reaches(ctx, *stored, via) {
+		return nil
+	}
+	if err := store.Repoint(given.URL, given.RootsPEM); err != nil {
+		return fmt.Errorf("cannot write the plane's URL and roots: %w", err)
+	}
+	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is not running reads the file when it starts
+	_, err := c.Stdout.Printf("replaced the URL and root with which the machine could not reach the plane\n")
+	return err
+}
+
+// reaches reports whether the plane answers a request without a credential.
+func reaches(ctx context.Context, p credential.Plane, via proxy.Setting) bool {
+	client, err := plane.New(p, nil, via)
+	if err != nil {
+		return false
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	defer cancel()
+	return client.Reach(ctx) == nil
+}

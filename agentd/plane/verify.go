@@ -1,0 +1,112 @@
+package plane
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/wire"
+)
+
+// This file verifies the plane's certificate as crypto/tls does, with two exceptions.
+//
+// # A clock that is behind
+//
+// A board without a clock starts in 1970. If the plane's certificate is not valid yet, it is verified for the moment at
+// which it becomes valid, and accepted if the chain then ends in a pinned root of the plane's own CA. This is safe:
+//
+//   - Only the plane's CA can issue such a certificate, and it issues none for the future. So "not valid yet" shows a
+//     wrong clock, and says nothing about the server.
+//   - The machine accepts nothing that it would not accept with some later time on its clock. Whoever can answer its
+//     requests for the time could already choose that moment.
+//   - A certificate that has expired by the machine's clock is still refused.
+//
+// The price is that a machine without the time cannot tell that a stolen key of the plane has expired. Only a rotation
+// of the root takes that key's power away. Public roots get no exception, because domains change hands, and their
+// former owners keep expired certificates.
+//
+// # New roots of the system
+//
+// Package x509 reads the system's roots once. If they do not verify the plane, their files are read again.
+
+// tlsConfig returns the configuration for connections to p.URL. If `roots` is nil, it trusts the system's roots.
+func tlsConfig(p credential.Plane, roots *x509.CertPool) *tls.Config {
+	host := wire.HostOf(p.URL)
+	return &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		NextProtos:         append([]string{"http/1.1"}, wire.RootHints(p.RootsPEM)...),
+		RootCAs:            roots,
+		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if err := verify(state.PeerCertificates, host, roots, time.Now()); err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
+			}
+			return nil
+		},
+	}
+}
+
+func verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now time.Time) error {
+	if len(chain) == 0 || host == "" { // without a host, Verify would accept any name
+		return errors.New("the server has no certificate, or the plane's URL has no host")
+	}
+	leaf := chain[0]
+	opts := x509.VerifyOptions{DNSName: host, Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: now}
+	for _, c := range chain[1:] {
+		opts.Intermediates.AddCert(c)
+	}
+	_, err := leaf.Verify(opts)
+	switch {
+	case err == nil:
+	case roots != nil && now.Before(leaf.NotBefore):
+		opts.CurrentTime = leaf.NotBefore
+		paths, _ := leaf.Verify(opts)
+		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return wire.IsOwnRoot(path[len(path)-1]) }) {
+			return nil
+		}
+	case roots == nil && runtime.GOOS == "linux" && errors.As(err, new(x509.UnknownAuthorityError)):
+		opts.Roots = readSystemRoots()
+		_, err = leaf.Verify(opts)
+	}
+	return err
+}
+
+// maxRootsFile limits a file of the system's roots, in bytes.
+const maxRootsFile = 8 << 20
+
+// readSystemRoots reads the roots of a Linux system from the places that package x509 uses.
+func readSystemRoots() *x509.CertPool {
+	bundles := []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
+		"/etc/pki/tls/cacert.pem", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/cert.pem"}
+	if file := os.Getenv("SSL_CERT_FILE"); file != "" {
+		bundles = []string{file}
+	}
+	dirs := []string{"/etc/ssl/certs", "/etc/pki/tls/certs"}
+	if list := os.Getenv("SSL_CERT_DIR"); list != "" {
+		dirs = filepath.SplitList(list)
+	}
+	pool := x509.NewCertPool()
+	add := func(file string) bool {
+		text, err := textfile.ReadFile(file, maxRootsFile)
+		return err == nil && pool.AppendCertsFromPEM(text)
+	}
+	for _, file := range bundles {
+		if add(file) {
+			break
+		}
+	}
+	for _, dir := range dirs {
+		entries, _ := os.ReadDir(dir) // most systems lack one of the directories
+		for _, entry := range entries {
+			add(filepath.Join(dir, entry.Name()))
+		}
+	}
+	return pool
+}

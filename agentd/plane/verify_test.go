@@ -1,0 +1,53 @@
+package plane
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"math/big"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/wire"
+)
+
+// selfSigned returns a certificate for plane.example that is valid for an hour from now, and a pool that trusts it.
+func selfSigned(t *testing.T, name string) ([]*x509.Certificate, *x509.CertPool) {
+	public, key, _ := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{"plane.example"},
+		NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pool := x509.NewCertPool()
+	pool.AddCert(c)
+	return []*x509.Certificate{c}, pool
+}
+
+func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
+	own, ownRoots := selfSigned(t, wire.OwnRootName+"1")
+	stranger, _ := selfSigned(t, wire.OwnRootName+"1")
+	public, publicRoots := selfSigned(t, "public")
+	epoch := time.Unix(0, 0)
+	if err := verify(own, "plane.example", ownRoots, epoch); err != nil {
+		t.Error("the plane is refused in 1970:", err)
+	}
+	for name, err := range map[string]error{
+		"another host":         verify(own, "other.example", ownRoots, epoch),
+		"no host":              verify(own, "", ownRoots, epoch),
+		"another key":          verify(stranger, "plane.example", ownRoots, epoch),
+		"a pinned public root": verify(public, "plane.example", publicRoots, epoch),
+		"the system's roots":   verify(own, "plane.example", nil, time.Now()),
+		"an expired one":       verify(own, "plane.example", ownRoots, time.Now().Add(2*time.Hour)),
+	} {
+		if err == nil {
+			t.Errorf("%s is accepted", name)
+		}
+	}
+}

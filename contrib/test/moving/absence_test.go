@@ -1,0 +1,281 @@
+package moving_test
+
+import (
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"math/big"
+	mathrand "math/rand/v2"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/ca"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func writeText(t testing.TB, file, text string) {
+	t.Helper()
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// publicCertificate makes a new CA the only root of the system for the programs that start afterwards. It returns the
+// flags with which planed presents a certificate from this CA.
+func (w *world) publicCertificate() (flags []string) {
+	issue := func(template, parent *x509.Certificate, key, signer *ecdsa.PrivateKey) *x509.Certificate {
+		template.SerialNumber = big.NewInt(1)
+		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(0, 3, 0)
+		return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer))))
+	}
+	rootKey, key := must(ca.NewKey()), must(ca.NewKey())
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: "public " + rand.Text()}, IsCA: true, BasicConstraintsValid: true}
+	root := issue(template, template, rootKey, rootKey)
+	leaf := issue(&x509.Certificate{DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}, root, key, rootKey)
+	writeText(w.t, w.root+"/system.pem", string(ca.EncodeCert(root)))
+	writeText(w.t, w.root+"/public.pem", string(ca.EncodeCert(leaf)))
+	writeText(w.t, w.root+"/public.key", string(must(ca.EncodeKey(key))))
+	w.env = append(w.env, "SSL_CERT_FILE="+w.root+"/system.pem")
+	return []string{"--tls-cert", w.root + "/public.pem", "--tls-key", w.root + "/public.key"}
+}
+
+func (w *world) restart(args ...string) {
+	w.t.Helper()
+	w.plane.end(syscall.SIGTERM)
+	w.args = args
+	w.serve()
+}
+
+// checksAgain waits until the plane accepts a check that the machine has begun after the call.
+func (a *agent) checksAgain() {
+	a.w.t.Helper()
+	for range 2 {
+		before := a.w.show(a.name).LastCheck
+		a.w.poll(a.name+" to check", func() error {
+			if now := a.w.show(a.name).LastCheck; now == nil || before != nil && !now.After(before.Time) {
+				return errorf("the last check was at %s", now)
+			}
+			return nil
+		})
+	}
+}
+
+// launch starts agentd and does not wait for it.
+func (a *agent) launch() {
+	a.process = run(a.w.t, &a.log, a.w.env, a.w.agentd, "run", "--data", a.data, "--runtime", a.run)
+}
+
+// rotations is the model: a plane, its machines, and the steps that an owner can take.
+type rotations struct {
+	*world
+	machines []*agent
+	listen   string
+	rootKey  string
+	system   bool // the machines are sent to the system's roots
+}
+
+func (m *rotations) rotate(args ...string) {
+	args = append([]string{"rotate"}, args...)
+	if out, errOut, exit := m.run("", "fleet", append(args, "--leave", "away=yes", "--quiet", "--timeout", "2m")...); exit != 0 || out+errOut != "" {
+		m.t.Fatalf("fleet %s: exit %d: %s%s", args, exit, out, errOut)
+	}
+}
+
+func (m *rotations) prepareRoot() (pin, key string) {
+	key = m.root + "/root-" + rand.Text()
+	pin = strings.TrimSpace(m.must("planed", "ca", "new-root", "--data", m.data, "--root-key-out", key))
+	m.restart(m.args...)
+	return pin, key
+}
+
+func (m *rotations) take(step string) {
+	switch step {
+	case "gate":
+		m.rotate("gate")
+	case "url":
+		m.rotate("url", "--to", openDoor(m.t, m.listen).url(), "--key", m.key)
+	case "root":
+		pin, key := m.prepareRoot()
+		m.rotate("ca", "--to", pin, "--key", m.key)
+		m.rootKey, m.system = key, false
+	case "system":
+		if !m.system {
+			m.rotate("ca", "--to", "system", "--key", m.key)
+		}
+		m.system = true
+	case "renew":
+		_, errOut, exit := m.run("", "planed", "ca", "renew", "--data", m.data, "--root-key", m.rootKey)
+		if exit != 0 && (exit != 9 || !strings.Contains(errOut, "box")) {
+			m.t.Fatalf("planed ca renew fails, and names no machine: exit %d: %s", exit, errOut)
+		}
+		m.restart(m.args...)
+	}
+}
+
+func (m *rotations) setAway(a *agent, away bool) {
+	switch {
+	case away && a.process != nil:
+		a.stop()
+		m.must("fleet", "label", a.name, "away=yes")
+	case !away && a.process == nil:
+		a.launch()
+		m.must("fleet", "label", a.name, "away=no")
+	}
+}
+
+// TestMachinesReturnAfterAnyRotations takes real programs through a sequence of rotations. Two machines are away all the
+// time, and the others at random steps. Every second one uses mutual TLS. In the end, each must have the latest URL and
+// roots. FLEET_MODEL_SEED chooses another sequence.
+func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
+	t.Parallel()
+	steps := []string{"gate", "root", "system", "root", "renew", "url"}
+	seed, _ := strconv.ParseUint(os.Getenv("FLEET_MODEL_SEED"), 10, 64)
+	random := mathrand.New(mathrand.NewPCG(seed, 0))
+	if seed != 0 {
+		steps = append(steps, steps...)
+		random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+	}
+	w := newWorld(t, "--mtls-listen", freeAddr(t))
+	m := &rotations{world: w, listen: strings.Replace(w.url, "https://localhost", "127.0.0.1", 1), rootKey: w.data + "/root.key"}
+	w.must("planed", "gate", "new", w.root+"/gate")
+	w.restart(append(append(w.args, "--gate-token-file", w.root+"/gate"), w.publicCertificate()...)...)
+	for i := range 6 {
+		a := w.agent("box"+strconv.Itoa(i), readFile(t, w.data+"/root.pem"))
+		a.takes(w.key)
+		m.machines = append(m.machines, a)
+	}
+	w.must("fleet", "rotate", "box1", "box3", "box5", "--kind", "mtls", "--wait", "--timeout", "2m")
+	for _, step := range steps {
+		var away []string
+		for i, a := range m.machines {
+			m.setAway(a, i < 2 || random.IntN(2) == 0)
+			if a.process == nil {
+				away = append(away, a.name)
+			}
+		}
+		t.Logf("%s without %s", step, away)
+		m.take(step)
+	}
+	for _, a := range m.machines {
+		m.setAway(a, false)
+	}
+	url, roots := w.rotation("url"), w.rotation("ca")
+	for _, a := range m.machines {
+		a.at(url.Value, url.Version)
+		a.trusts(roots.Version, roots.Value)
+		a.checksAgain()
+	}
+	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", m.rootKey)
+}
+
+// TestPublicCertificateAndBack also replaces the public root while agentd runs.
+func TestPublicCertificateAndBack(t *testing.T) { // R26
+	t.Parallel()
+	w := newWorld(t)
+	own, withoutPublic := readFile(t, w.data+"/root.pem"), w.args
+	public := w.publicCertificate()
+	a := w.agent("box", own)
+	a.takes(w.key)
+	w.fails(9, "--tls-cert", "rotate", "ca", "--to", "system", "--key", w.key)
+	w.restart(append(withoutPublic, public...)...)
+	a.checksAgain()
+	if !strings.Contains(w.log.String(), "fleet rotate ca --to system") {
+		t.Error("the log does not say how machines move to the public certificate")
+	}
+	w.must("fleet", "rotate", "ca", "--to", "system", "--key", w.key, "--timeout", "2m")
+	a.trusts(2, wire.SystemRoots)
+	w.fleetTrusts(wire.SystemRoots)
+
+	w.restart(withoutPublic...)
+	if !strings.Contains(w.log.String(), "not_known_to_have_the_root=box") {
+		t.Error("the log does not name the machine that needs --tls-cert")
+	}
+	w.restart(append(withoutPublic, w.publicCertificate()...)...)
+	a.checksAgain()
+
+	w.must("fleet", "rotate", "ca", "--to", w.pin, "--key", w.key, "--timeout", "2m")
+	w.fleetTrusts(own)
+	w.restart(withoutPublic...)
+	a.trusts(3, own)
+	a.checksAgain()
+}
+
+func TestPublicCertificateKeepsReleasedAgents(t *testing.T) { // R26
+	t.Parallel()
+	released.Each(t, released.All, func(t *testing.T, release released.Release) {
+		w := newWorldOf(t, "planed", release.Need(t).Agentd())
+		a := w.agent("box", readFile(t, w.data+"/root.pem"))
+		w.restart(append(w.args, w.publicCertificate()...)...)
+		a.checksAgain()
+	})
+}
+
+func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
+	t.Parallel()
+	w := newWorld(t)
+	old := readFile(t, w.data+"/root.pem")
+	a := w.agent("box", old) // it has no signers, so it stays with its root
+	m := &rotations{world: w}
+	pin, key := m.prepareRoot()
+	w.must("fleet", "rotate", "ca", "--to", pin, "--key", w.key, "--leave", "box", "--timeout", "2m")
+	current := readFile(t, w.data+"/root.pem")
+	repoint := func(roots, want string) {
+		t.Helper()
+		doc := must(json.Marshal(wire.CredentialPlane{URL: w.url, RootsPEM: roots}))
+		_, errOut, exit := w.run(string(doc), "agentd", "credential", "repoint", "--data", a.data, "--runtime", a.run)
+		if exit != 0 || a.plane().RootsPEM != want {
+			t.Fatalf("the machine has the wrong root: exit %d: %s", exit, errOut)
+		}
+	}
+	repoint(current, old)
+	if _, errOut, exit := w.run("", "planed", "ca", "renew", "--data", w.data, "--root-key", key); exit != 9 || !strings.Contains(errOut, "box") {
+		t.Fatalf("the renewal does not refuse and name the machine: exit %d: %s", exit, errOut)
+	}
+	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", key, "--force")
+	w.restart(w.args...)
+	repoint(current, current)
+	a.checksAgain()
+	repoint(old, current)
+}
+
+func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must("planed", "gate", "new", w.root+"/gate")
+	w.restart(append(w.args, "--gate-token-file", w.root+"/gate")...)
+	for _, name := range []string{"one", "two"} {
+		w.agent(name, readFile(t, w.data+"/root.pem")).stop()
+	}
+	for _, c := range []struct {
+		args  string
+		exit  int
+		words string
+	}{
+		{"rotate --all", 0, ""},
+		{"rotate one", 0, ""},
+		{"rotate --all --wait --timeout 1s", 3, "2 of 2 machines have not rotated"},
+		{"rotate gate --timeout 1s", 8, "the rotation of the gate token is in step"},
+		{"rotate gate --leave kind!=server", 0, ""},
+		{"rotate gate --status", 2, "--quiet"},
+	} {
+		out, errOut, exit := w.run("", "fleet", append(strings.Fields(c.args), "--quiet")...)
+		if exit != c.exit || out != "" || !strings.Contains(errOut, c.words) || (errOut == "") != (exit == 0) || errOut != "" && !strings.HasPrefix(errOut, "fleet") {
+			t.Errorf("fleet %s --quiet: exit %d: %q, %q", c.args, exit, out, errOut)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"slices"
+
+	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/signed"
+	"fleet.example/fleet/planed/store"
+)
+
+// Invariant: --tls-cert takes no certificate away from a machine that has pinned a root of the plane's own CA.
+//
+// Such a machine names its root in the TLS hello (wire.RootHint). An older agent names nothing, whatever it trusts. It
+// differs from browsers, from fleet and from newer agents in that it offers no application protocol at all, and it gets
+// the certificate that the plane's machines got before.
+
+// wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.
+func (s *Server) wantsOwnCertificate(hello *tls.ClientHelloInfo) bool {
+	if len(hello.SupportedProtos) == 0 {
+		return s.presented == datadir.PresentedBoth
+	}
+	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().Answers)
+}
+
+// settleCertificates compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
+// Call it before openMaterial, which gives a new plane its first version of the roots.
+func (s *Server) settleCertificates() error {
+	o, ctx := s.opts, context.Background()
+	last, err := datadir.LastPresented(o.Dir)
+	if err != nil {
+		return err
+	}
+	hasMachines := s.store.CountMachines() > 0
+	switch {
+	case o.CertFile == "":
+		s.presented = datadir.PresentedOwn
+	case hasMachines && (last == datadir.PresentedOwn || last == datadir.PresentedBoth):
+		s.presented = datadir.PresentedBoth
+	default:
+		s.presented = datadir.PresentedFile
+	}
+	if s.presented == last {
+		return nil
+	}
+	roots, err := s.store.RotationState(ctx, wire.MaterialTrust)
+	if err != nil {
+		return err
+	}
+	switch {
+	case !hasMachines:
+	case s.presented == datadir.PresentedBoth:
+		o.Log.Warn("machines that have pinned the plane's root keep getting its own certificate, and not that of --tls-cert; to move them, run fleet rotate ca --to system")
+	case s.presented == datadir.PresentedFile && roots.Version > 0:
+		o.Log.Warn("this plane has run without --tls-cert before; if older agents have pinned its root, they cannot connect until you have started the plane once without that flag")
+	case s.presented == datadir.PresentedOwn && last != datadir.PresentedUnknown:
+		unsure, err := machinesWhere(ctx, s.store, func(r *machine.Row) bool { return !signed.HoldsOwnRoot(roots, r.Holds(wire.MaterialTrust)) })
+		if err != nil {
+			return err
+		}
+		if unsure.Count > 0 {
+			o.Log.Warn("without --tls-cert, machines that trust the system's roots cannot connect; add the flag again, and move them with fleet rotate ca --to PIN first",
+				"not_known_to_have_the_root", unsure.String())
+		}
+	}
+	if err := datadir.RecordPresented(o.Dir, s.presented); err != nil {
+		o.Log.Error("cannot record which certificates the plane presents", "error", err.Error()) // a full disk must not prevent the start
+	}
+	return nil
+}
+
+// BehindOnRoots implements admin.Service.
+func (s *Server) BehindOnRoots(ctx context.Context) (admin.Machines, error) {
+	return behindOnRoots(ctx, s.store)
+}
+
+// BehindOnRoots implements admin.Maintenance.
+func (o Offline) BehindOnRoots(ctx context.Context) (admin.Machines, error) {
+	return behindOnRoots(ctx, o.Store)
+}
+
+func behindOnRoots(ctx context.Context, st store.Store) (admin.Machines, error) {
+	roots, err := st.RotationState(ctx, wire.MaterialTrust)
+	if err != nil || roots.Given().IsZero() { // without a statement, no machine was sent to another root
+		return admin.Machines{}, err
+	}
+	return machinesWhere(ctx, st, func(r *machine.Row) bool { return r.Holds(wire.MaterialTrust) != roots.Target() })
+}
+
+func machinesWhere(ctx context.Context, st store.Store, matches func(*machine.Row) bool) (found admin.Machines, err error) {
+	err = st.EachMachine(ctx, func(r *machine.Row) error {
+		if matches(r) {
+			found.Add(r.Name)
+		}
+		return nil
+	})
+	return found, err
+}
