@@ -93,7 +93,7 @@ type Agent struct {
 	// Listen is the address of the loopback port. If it is empty, the address is read from the file
 	// `listen` in the data directory. Without that file, there is no loopback port.
 	Listen string
-	// Repaired names the files that the caller has had to repair before Run.
+	// Repaired is the result of Repair, which the caller runs before Run.
 	Repaired []string
 
 	record   wire.ServiceRecord
@@ -345,8 +345,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		}
 		a.programs = filepath.Dir(exe)
 	}
-	repair, repairErr := Repair(a.Dirs.Data)
-	a.noteRepairs(append(a.Repaired, repair.Repaired...), repairErr)
+	a.noteRepairs(a.Repaired, nil)
 	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {
 		a.record = *rec
 	} else if !errors.Is(err, fs.ErrNotExist) {

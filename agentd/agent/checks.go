@@ -34,7 +34,7 @@ func (a *Agent) startChecks() *checks {
 	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Tend: func() { a.keepFiles() },
+		Worked: a.keepChangedFiles,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return plane.New(p, gate, a.proxy.Load().Setting)
 		},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/agentd/certificate"
@@ -61,6 +62,8 @@ type repairs struct {
 	repaired   []string
 	repairedAt time.Time
 	problem    string // the last error that was logged
+
+	dirChanged atomic.Int64 // the data directory's time of change when keepChangedFiles last looked
 }
 
 // keepFiles calls Repair, and makes the running agent use the files that it has repaired.
@@ -76,6 +79,19 @@ func (a *Agent) keepFiles() (damaged []string) {
 		}
 	}
 	return result.Damaged
+}
+
+// keepChangedFiles calls keepFiles if a file was replaced or looks damaged. It costs an idle agent one system call.
+func (a *Agent) keepChangedFiles() {
+	dir, err := os.Stat(a.Dirs.Data)
+	if err != nil {
+		return
+	}
+	changed := dir.ModTime().UnixNano()
+	before := a.repairs.dirChanged.Swap(changed)
+	if changed != before || len(a.store.Status().Damaged) > 0 {
+		a.keepFiles()
+	}
 }
 
 func (a *Agent) noteRepairs(repaired []string, err error) {

@@ -96,9 +96,9 @@ type Loop struct {
 	// Accepted, if it is not nil, is called with the plane's answer to each accepted check. It must
 	// not block.
 	Accepted func(*wire.CheckAnswer)
-	// Tend, if it is not nil, is called before and after the work that follows a check, which reads and changes the
+	// Worked, if it is not nil, is called after the work that follows a check, which reads and may change the
 	// credential files. It may use the disk.
-	Tend func()
+	Worked func()
 	// MutualTLS is nil if the machine can use only bearer tokens.
 	MutualTLS *MutualTLS
 	Log       hclog.Logger

@@ -81,13 +81,14 @@ func (l *Loop) worker(ctx context.Context) {
 			}
 		}
 		if client != nil {
-			l.tend()
 			l.advanceGate(ctx, client)
 			l.advancePlane(ctx, client)
 			wctx, cancel := context.WithTimeout(ctx, workBudget)
 			moved, err := l.advance(wctx, client, requests)
 			cancel()
-			l.tend()
+			if l.Worked != nil {
+				l.Worked()
+			}
 			// A machine without a valid certificate makes no checks, so only its certificate request can reveal
 			// a wrong clock.
 			if errors.As(err, new(*plane.ClockError)) {
@@ -109,11 +110,5 @@ func (l *Loop) worker(ctx context.Context) {
 			l.Changed()
 		}
 		state, problem = now, off
-	}
-}
-
-func (l *Loop) tend() {
-	if l.Tend != nil {
-		l.Tend()
 	}
 }

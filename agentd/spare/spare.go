@@ -102,6 +102,9 @@ func examine(data string, file File) (f finding, err error) {
 	if err != nil {
 		return f, err
 	}
+	if f.original == nil && f.copy == nil {
+		return f, nil
+	}
 	witnesses, err := digestOfFiles(data, file.Witnesses)
 	if err != nil {
 		return f, err
