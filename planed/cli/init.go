@@ -12,6 +12,9 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
+// otherPinNote follows each printed login. planed cannot know which certificate a client will see.
+const otherPinNote = "  with a public certificate, at a proxy or in --tls-cert, use --ca-pin system instead"
+
 type initOptions struct {
 	url        string
 	owner      string
@@ -68,7 +71,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
 	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))
-	c.Notef("  behind a proxy with a public certificate, or with --tls-cert, use --ca-pin system instead")
+	c.Notef("%s", otherPinNote)
 	return nil
 }
 

@@ -349,6 +349,7 @@ func recoverCommand() *command.Command {
 				return c.Show(r, err, func() error {
 					c.Stdout.Println(r.InviteFile)
 					c.Notef("Log in: fleet login %s --ca-pin %s --invite-file %s", command.Quote(p.URL), p.CAPin, command.Quote(r.InviteFile))
+					c.Notef("%s", otherPinNote)
 					for _, k := range r.Keys {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt)
 					}

@@ -338,7 +338,7 @@ func (s *Store) Epoch() machine.Epoch {
 	now := s.opts.Now()
 	s.epochs.now = s.epochs.now.After(s.epochs.seen, now)
 	if !s.epochs.ran.IsZero() {
-		if time.Since(s.epochs.ran) > pausedAfter {
+		if time.Since(s.epochs.ran) > s.pausedAfter() {
 			s.epochs.now = machine.Epoch{Opened: now.Round(0), Alive: s.epochs.seen.Round(0)}
 		}
 		s.epochs.ran = time.Now()
@@ -370,9 +370,9 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	}
 }
 
-// pausedAfter is how long the process must have stood still to count as paused. A stopped process, a frozen container
+// pausedAfter returns how long the process must have stood still to count as paused. A stopped process, a frozen container
 // and a paused virtual machine hear no checks, although both clocks can keep running.
-const pausedAfter = 10 * time.Second
+func (s *Store) pausedAfter() time.Duration { return max(10*time.Second, 2*s.opts.FlushEvery) }
 
 // noticePauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
 // clock. It does nothing else, because a slow disk must not look like a pause.
@@ -380,7 +380,7 @@ func (s *Store) noticePauses(ctx context.Context) {
 	s.epochs.Lock()
 	s.epochs.ran = time.Now()
 	s.epochs.Unlock()
-	tick := time.NewTicker(pausedAfter / 4)
+	tick := time.NewTicker(s.pausedAfter() / 4)
 	defer tick.Stop()
 	for {
 		select {
