@@ -61,6 +61,17 @@ func (w *world) restart(args ...string) {
 	w.serve()
 }
 
+// logs waits until the plane's log contains the text.
+func (w *world) logs(text string) {
+	w.t.Helper()
+	w.poll("a line in the plane's log", func() error {
+		if !strings.Contains(w.log.String(), text) {
+			return errorf("none contains %q", text)
+		}
+		return nil
+	})
+}
+
 // checksAgain waits until the plane accepts a check that the machine has begun after the call.
 func (a *agent) checksAgain() {
 	a.w.t.Helper()
@@ -194,17 +205,13 @@ func TestPublicCertificateAndBack(t *testing.T) { // R26
 	w.fails(9, "--tls-cert", "rotate", "ca", "--to", "system", "--key", w.key)
 	w.restart(append(withoutPublic, public...)...)
 	a.checksAgain()
-	if !strings.Contains(w.log.String(), "fleet rotate ca --to system") {
-		t.Error("the log does not say how machines move to the public certificate")
-	}
+	w.logs("fleet rotate ca --to system")
 	w.must("fleet", "rotate", "ca", "--to", "system", "--key", w.key, "--timeout", "2m")
 	a.trusts(2, wire.SystemRoots)
 	w.fleetTrusts(wire.SystemRoots)
 
 	w.restart(withoutPublic...)
-	if !strings.Contains(w.log.String(), "not_known_to_have_the_root=box") {
-		t.Error("the log does not name the machine that needs --tls-cert")
-	}
+	w.logs("not_known_to_have_the_root=box")
 	w.restart(append(withoutPublic, w.publicCertificate()...)...)
 	a.checksAgain()
 
