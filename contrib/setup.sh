@@ -85,6 +85,7 @@ fi
 
 # Disable the services, so that they do not start at the next boot either.
 case " $missing " in *" postgresql "*) missing="$missing postgresql-common" ;; esac # has the unit
+case " $missing " in *" nginx "*) missing="$missing nginx-common" ;; esac
 for p in $missing; do
   for unit in $(dpkg -L "$p" | sed -n 's#.*/systemd/system/\([^/@]*\.\(service\|socket\|timer\)\)$#\1#p' | sort -u); do
     if [ "$(systemctl is-enabled "$unit" 2>/dev/null)" = enabled ]; then
